@@ -73,7 +73,7 @@ impl Model {
         }
         for stamped in Records::new(block).expect("a stamp").map(|it| it.expect("a record")) {
             let sequence = match &stamped.record {
-                Record::Begin(it) => it.sequence,
+                Record::Begin(it) if !it.is_marker() => it.sequence,
                 Record::NextAttempt(it) => it.sequence,
                 Record::Outcome(it) => it.sequence,
                 Record::CancelStart(it) => it.sequence,

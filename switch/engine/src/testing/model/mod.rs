@@ -92,8 +92,9 @@ struct Model {
     outages: [Option<Outage>; 2],
     faults_until_us: u64,
     sales: Vec<Sale>,
-    /// The requests without a response, by correlation ID, and when they were signed.
-    requests: BTreeMap<u64, (usize, Call, u64)>,
+    /// The requests without a response, by correlation ID, and whether each would close an unused
+    /// order ID for ever.
+    requests: BTreeMap<u64, (usize, Call, bool)>,
     /// How often the merchant's accounts have changed.
     account_changes: u8,
     stage: restore::Stage,
@@ -224,6 +225,7 @@ impl Model {
         let planned = self.events.first_key_value().map(|((at_us, _), _)| *at_us);
         let is_idle = self.follower.state.orders.busy.count() == 0
             && self.follower.state.outbox.oldest_ms().is_none()
+            && self.follower.state.tombstones.since_restore.is_empty()
             && self.now() > self.faults_until_us + 900 * SECOND;
         let ticks = self.stage != restore::Stage::Destroyed && !(is_idle && planned.is_none());
         let due = self.world.engine.next_due().filter(|_| ticks).map(|it| it.max(self.now() + 1));

@@ -202,8 +202,9 @@ impl Model {
             stats.waiters,
             stats.backlog,
             in_flight,
+            self.follower.state.tombstones.since_restore.len() as u64,
         ];
-        assert_eq!(left, [0; 7], "16-18: {stats:?}");
+        assert_eq!(left, [0; 8], "16-18: {stats:?}");
         assert_eq!(
             self.world.engine.state_hash(),
             self.follower.state_hash(),

@@ -138,6 +138,8 @@ impl Shape {
                 channel.resolver_per_second = 5;
             }
         }
+        // Lost offers end within a run, so that a restore's tombstones get their markers.
+        config.expire_max_us = 3_600 * SECOND;
         EngineConfig { sync_wait_us: 3 * SECOND, event_tries_max: 200, ..config }
     }
 

@@ -3,7 +3,7 @@
 //! begin with the number of an invariant or section in docs/internals/state-machine.md.
 
 use super::progress::Clocks;
-use super::{Business, Event, Model, SALES_US};
+use super::{Business, Event, HOUR, Model, SALES_US};
 use crate::OrderView;
 use crate::input::{CaptureInput, Input, PayInput, QueryRefundInput, ShareInput, Waiter};
 use crate::order::PayFlags;
@@ -25,6 +25,8 @@ pub(super) const SHARES: [i64; 3] = [11, 17, 28];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Call {
     Pay(i64),
+    /// A stuck job repeats the pay request of a closed order, with a new expiry.
+    Repeat,
     Query,
     Close,
     Reverse,
@@ -49,7 +51,7 @@ pub(super) struct Sale {
     pub(super) outcome: Option<OrderState>,
     /// The final states that were reported for its refunds and shares.
     pub(super) follow_ups: BTreeMap<i64, RefundState>,
-    /// The signing time of the newest cancellation confirmed before the payment arrived.
+    /// When the order was first reported as closed without a payment.
     pub(super) blocked_ms: Option<u64>,
     /// The sequence numbers of the events that the shop has received.
     pub(super) events: BTreeSet<u32>,
@@ -132,8 +134,11 @@ impl Model {
         self.world.signed_ms = if signs { self.world.now.wall_us / 1000 } else { 0 };
         self.sales[sale].reversal_requested |= call == Call::Reverse;
         let id = &self.sales[sale].order_id.clone();
+        let closes_for_ever =
+            matches!(call, Call::Close | Call::Reverse) && self.follower.level().records_links();
         let correlation = match call {
-            Call::Pay(minor) => self.pay(sale, minor),
+            Call::Pay(minor) => self.pay(sale, minor, self.sales[sale].expires_ms),
+            Call::Repeat => self.pay(sale, 100, (self.world.now.wall_us + SALES_US) / 1000),
             Call::Close => self.world.close(id),
             Call::Reverse => self.world.reverse(id),
             Call::Refund(minor) => self.world.refund(id, &minor.to_string(), minor),
@@ -151,7 +156,16 @@ impl Model {
         {
             self.sales[sale].follow_ups.retain(|id, it| (*id, *it) != (minor, RefundState::Failed));
         }
-        self.requests.insert(correlation, (sale, call, self.world.signed_ms));
+        self.requests.insert(correlation, (sale, call, closes_for_ever));
+    }
+
+    /// Repeats a closed order's pay request within moments, minutes and hours.
+    pub(super) fn plan_repeats(&mut self, sale: usize) {
+        for bound_us in [SALES_US, HOUR / 2, 6 * HOUR] {
+            if self.happens("late repeat", 50) {
+                self.plan_within(bound_us, Event::Request(sale, Call::Repeat));
+            }
+        }
     }
 
     fn input(&mut self, id: &str, call: Call) -> Input<'static> {
@@ -207,29 +221,24 @@ impl Model {
         }
     }
 
-    /// Sends a pay request that may have been signed up to a minute ago. The signing time is also
-    /// passed as the device hash, so that `check_begin` can read it from the log.
-    fn pay(&mut self, sale: usize, minor: i64) -> u64 {
+    fn pay(&mut self, sale: usize, minor: i64, time_expire_ms: u64) -> u64 {
         let pay = self.world.pay_input(&self.sales[sale].order_id, minor);
-        let signed_ms = pay.signed_ms.saturating_sub(self.random.below(60_000));
         // Only recurring payments are routed to a channel that delays its charges.
         let is_recurring = (1..=2).any(|it| self.channel(it).rules.executes_within_us > 0);
         self.world.feed(Input::Pay(PayInput {
             scene: if is_recurring { Scene::Recurring } else { pay.scene },
             method: if sale.is_multiple_of(2) { Method::Wallet } else { Method::QrCode },
-            time_expire_ms: self.sales[sale].expires_ms,
+            time_expire_ms,
             flags: self.shape.flags(),
-            signed_ms,
-            device_hash: signed_ms,
             content: &switch_contract::testing::content("token", "", &[]),
             ..pay
         }));
         pay.origin.waiter.correlation
     }
 
-    /// Once a cancellation was confirmed, no payment that was signed before it may begin.
+    /// Once an order was reported as closed, no payment may begin under its ID.
     pub(super) fn check_begin(&self, sale: usize, begin: &Begin<'_>) {
-        let is_blocked = self.sales[sale].blocked_ms.is_some_and(|it| begin.device_hash <= it);
+        let is_blocked = self.sales[sale].blocked_ms.is_some();
         let is_adopted = self.follower.is_adopted(begin.sequence);
         assert!(!is_blocked || is_adopted, "3: #{sale} begins behind its cancellation");
     }
@@ -246,7 +255,7 @@ impl Model {
 
     pub(super) fn check_response(&mut self, reply: &Reply) {
         let request = self.requests.remove(&reply.waiter.correlation);
-        let (sale, call, signed_ms) = request.expect("C4: a request gets one response");
+        let (sale, call, closes_for_ever) = request.expect("C4: a request gets one response");
         if let Some(offer) = &reply.body.offer {
             self.show_offer(sale, &offer.text);
         }
@@ -263,8 +272,11 @@ impl Model {
                     fits,
                     "C16: #{sale} must have an offer exactly while it waits for its payer"
                 );
-                let cancels = matches!(call, Call::Close | Call::Reverse);
-                self.note_outcome(sale, body, cancels.then_some(signed_ms));
+                self.note_outcome(sale, body);
+                let is_unused = body.state == OrderState::Closed && body.transaction_id.is_none();
+                if closes_for_ever && is_unused {
+                    self.plan_repeats(sale);
+                }
             }
             Fields::Refund(body) => {
                 self.trace(format_args!("#{sale} {call:?} gets {:?} {:?}", body.code, body.state));
@@ -280,7 +292,7 @@ impl Model {
             !reply.code().may_have_acted() && reply.code() != Code::IdempotencyConflict;
         if is_rejected && !self.is_restored() {
             let has_moved = match call {
-                Call::Pay(_) => self.effective_charges(sale) > 0,
+                Call::Pay(_) | Call::Repeat => self.effective_charges(sale) > 0,
                 Call::Refund(id) | Call::Share(id) => self.payouts(sale, id) > 0,
                 _ => false,
             };
@@ -289,8 +301,8 @@ impl Model {
         self.check_money(sale);
     }
 
-    /// Invariants 4 and 6. `cancelled_ms` is when the request was signed, if it is a cancellation.
-    fn note_outcome(&mut self, sale: usize, body: &OrderReply, cancelled_ms: Option<u64>) {
+    /// Invariants 4 and 6.
+    fn note_outcome(&mut self, sale: usize, body: &OrderReply) {
         let it = &mut self.sales[sale];
         let (durable, has_id) =
             (it.view.as_ref().map(|it| it.state), body.transaction_id.is_some());
@@ -308,7 +320,7 @@ impl Model {
                 (None, OrderState::Closed),
                 "6: #{sale} is no payment"
             );
-            it.blocked_ms = it.blocked_ms.max(cancelled_ms);
+            it.blocked_ms.get_or_insert(self.world.now.wall_us / 1000);
             if is_adopting {
                 it.outcome = Some(OrderState::Closed);
             }

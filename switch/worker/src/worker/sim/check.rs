@@ -52,8 +52,7 @@ pub(super) struct Checker {
     rejected: BTreeSet<u64>,
     /// The final states that clients received, by key (an index into `Setup::keys`).
     outcomes: BTreeMap<usize, OrderState>,
-    /// Keys that were reported closed before their payment arrived. Simulated requests have no
-    /// signing time that could show them to be newer than the close, so none may be accepted later.
+    /// Keys that were reported closed before their payment arrived. None may be accepted later.
     closed_early: BTreeSet<usize>,
     refund_outcomes: BTreeMap<(usize, u8), RefundState>,
     /// The sequence numbers of the delivered events, by key.
@@ -344,7 +343,9 @@ impl Checker {
                 println!("{:>10} shard {at} log {line}", "");
             }
             match stamped.record {
-                Record::Begin(begin) => self.check_begin(at, &begin, stamped.at_us, setup),
+                Record::Begin(begin) if !begin.is_marker() => {
+                    self.check_begin(at, &begin, stamped.at_us, setup);
+                }
                 Record::Outcome(outcome) => {
                     self.offers.extend(outcome.offer.map(|offer| offer.text.clone()));
                     if matches!(outcome.attempt_state, AttemptState::Declined | AttemptState::Void)
@@ -428,15 +429,18 @@ impl Checker {
         }
     }
 
-    /// Records a response about a payment that a client received (invariants 3 and 4).
-    pub(super) fn on_response(&mut self, key: usize, body: &OrderReply) {
+    /// Records a response about a payment that a client received (invariants 3 and 4). Returns
+    /// whether it is the first to report the order as closed without a payment.
+    pub(super) fn on_response(&mut self, key: usize, body: &OrderReply) -> bool {
         if is_outcome(body) && body.transaction_id.is_none() {
-            self.closed_early.insert(key);
-        } else if is_outcome(body) {
+            return self.closed_early.insert(key);
+        }
+        if is_outcome(body) {
             let before = self.outcomes.insert(key, body.state);
             let same = before.is_none_or(|before| before == body.state);
             assert!(same, "4: {key} was {before:?}, is {:?}", body.state);
         }
+        false
     }
 
     pub(super) fn on_refund_response(&mut self, key: usize, refund: u8, body: &RefundReply) {

@@ -481,7 +481,8 @@ impl Setup {
             refunds_per_order_max: 5,
             refund_window_us: 86_400 * SECOND,
             reverse_window_us: 86_400 * SECOND,
-            tombstone_us: 600 * SECOND,
+            // A log that begins with markers must not depend on it, so late repeats outlast it.
+            tombstone_us: if self.levels.first == Level::NEWEST { 300 * MS } else { 600 * SECOND },
             expire_max_us: 86_400 * SECOND,
             outbox_max: 1_000,
             event_retry_us: 400 * MS,

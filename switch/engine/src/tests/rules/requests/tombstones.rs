@@ -1,10 +1,10 @@
-//! Tests of cancels that arrive before their pay request, and so block its order ID
+//! Tests of cancels that arrive before their pay request, and so close its order ID
 //! (docs/internals/state-machine.md, C10).
 
 use super::*;
 use crate::merchant::{Limits, Merchant};
+use crate::record::{Record, TombstonePut};
 use crate::{CheckpointProgress, Engine, Input, Level};
-use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState, Reason};
 use protocol::id::TransactionId;
 use protocol::message::{OrderRef, kind};
@@ -57,9 +57,9 @@ fn c10_a_pay_after_its_own_reverse_charges_nobody() {
             assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Closed));
             assert_eq!((reply.reason, reply.transaction_id), (Reason::Cancelled, None));
             assert_eq!((reply.out_trade_no.as_str(), reply.replayed), ("a", false));
-            world.advance(599 * SECOND);
             assert!(!pays(&mut world, "a", pay_signed_ms));
-            assert!(world.out.events.is_empty() && world.engine.stats().orders == 0);
+            let stats = world.engine.stats();
+            assert!(world.out.events.is_empty() && stats.orders == stats.markers);
             world.assert_follower_agrees();
         }
     }
@@ -106,105 +106,65 @@ fn c10_a_pay_that_comes_while_its_cancel_is_only_proposed_waits_for_it() {
 }
 
 #[test]
-fn c10_a_pay_that_was_signed_after_the_cancel_is_a_new_payment() {
+fn c10_a_closed_order_id_stays_closed_for_ever() {
     let mut world = World::new();
-    let first_ms = clock_ms(&world);
-    world.signed_ms = first_ms + 5;
-    world.reverse("a");
+    world.signed_ms = clock_ms(&world);
+    world.close("a");
+    world.reverse("b");
     world.run_until_idle();
-    assert!(!pays(&mut world, "a", first_ms + 5), "equal: the pay may be the earlier one");
-    assert!(!pays(&mut world, "a", 0), "unsigned: nobody knows");
-    assert!(pays(&mut world, "a", first_ms + 6));
-    let charge = world.sent(Operation::Charge);
-    world.respond(&charge, ChannelStatus::Success);
-    // The delayed copy finds the payment and starts nothing.
-    world.signed_ms = first_ms;
-    let copy = world.pay("a", 100);
-    assert_eq!(reply_to(&mut world, copy), Some((Code::Ok, OrderState::Paid)));
-    assert_eq!(world.query("a").state, OrderState::Paid);
-    world.assert_nothing_sent();
-    world.assert_follower_agrees();
+    let (closed_ms, blocks) = (clock_ms(&world), world.log.len());
+    for pause_s in [1, 660, 400 * 86_400] {
+        world.advance(pause_s * SECOND);
+        for id in ["a", "b"] {
+            let now_ms = clock_ms(&world);
+            assert!(!pays(&mut world, id, now_ms), "{id} after {pause_s} s");
+            for request in [world.send_query(id), world.close(id), world.reverse(id)] {
+                let reply = world.order_reply(request).expect("at once");
+                assert_eq!((reply.state, reply.finished_at_ms), (OrderState::Closed, closed_ms));
+            }
+        }
+        world.evict();
+        world.hand_over(true);
+    }
+    assert!(world.log[blocks..].iter().all(Vec::is_empty), "repeats write nothing");
 }
 
 #[test]
-fn c10_an_unsigned_cancel_stops_every_pay_with_its_order_id() {
+fn c10_repeated_cancels_take_no_rate() {
     let mut world = World::new();
-    world.close("a");
+    let limits = Limits { pay_per_minute: 1, refund_per_minute: 1, burst: 1, ..limits() };
+    world.put_merchant(Merchant { limits, ..merchant() });
     world.run_until_idle();
-    let later_ms = clock_ms(&world) + 60_000;
-    assert!(!pays(&mut world, "a", later_ms));
-    // A later signed cancel does not reveal which pay the unsigned one was meant for.
-    world.signed_ms = later_ms;
-    world.close("a");
+    let closes = [(); 3].map(|()| world.close("a"));
     world.run_until_idle();
-    assert!(!pays(&mut world, "a", later_ms + 1));
+    let replies = closes.map(|it| world.order_reply(it).map(|it| (it.state, it.replayed)));
+    assert_eq!(replies, [false, true, true].map(|it| Some((OrderState::Closed, it))));
 }
 
-fn signed_close(world: &mut World, signed_ms: u64, blocks_order: bool) -> u64 {
-    let mut close = world.order_input("a", kind::CLOSE);
-    (close.signed_ms, close.blocks_order) = (signed_ms, blocks_order);
-    world.feed(Input::Close(close));
-    close.origin.waiter.correlation
-}
-
+/// Version 0.9.0 wrote such tombstones at every level. They store no order ID to sweep them by.
 #[test]
-fn c10_a_signed_cancel_can_block_later_pays_for_ten_minutes() {
+fn c10_an_older_leaders_tombstone_becomes_a_marker_at_its_next_request() {
     let mut world = World::new();
-    let slow_ms = clock_ms(&world) - 5_000;
-    for blocks_order in [false, true] {
-        signed_close(&mut world, slow_ms, blocks_order);
-        world.run_until_idle();
+    let (signed_ms, until_ms) = (clock_ms(&world), clock_ms(&world) + 600_000);
+    for id in ["paid", "closed"] {
+        let put = TombstonePut { mch_id: mch(), out_trade_no: no(id), signed_ms, until_ms };
+        let mut block = Vec::new();
+        Record::Tombstone(put).append(world.now.wall_us, &mut block);
+        world.log.push(block);
     }
     world.crash_at(world.log.len());
-    for _ in 0..2 {
-        world.advance(599 * SECOND);
-        let now_ms = clock_ms(&world);
-        assert!(!pays(&mut world, "a", now_ms));
-        // A new cancel renews the block.
-        signed_close(&mut world, now_ms, true);
-        world.run_until_idle();
-    }
-    world.advance(world.config.tombstone_us);
-    let now_ms = clock_ms(&world);
-    assert!(pays(&mut world, "a", now_ms));
+    assert_eq!(world.query("paid").state, OrderState::Closed);
+    assert!(!pays(&mut world, "paid", signed_ms + 1));
+    world.close("closed");
+    world.run_until_idle();
+    world.advance(3_600 * SECOND);
+    assert!(!pays(&mut world, "closed", 0));
     world.assert_follower_agrees();
 }
 
-#[test]
-fn c10_replays_of_a_blocking_cancel_take_no_rate_whatever_the_signers_clock() {
-    for ahead_ms in [-200_000, 0, 200_000] {
-        let mut world = World::new();
-        let limits = Limits { pay_per_minute: 1, refund_per_minute: 1, burst: 1, ..limits() };
-        world.put_merchant(Merchant { limits, ..merchant() });
-        world.run_until_idle();
-        let signed_ms = clock_ms(&world).saturating_add_signed(ahead_ms);
-        for _ in 0..2 {
-            let closes = [true, true, false].map(|it| signed_close(&mut world, signed_ms, it));
-            world.run_until_idle();
-            assert_eq!(closes.map(|it| reply_to(&mut world, it)), [CLOSED; 3], "{ahead_ms}");
-            world.advance(SECOND);
-        }
-    }
-}
-
-#[test]
-fn c10_a_second_cancel_stops_what_was_signed_since_the_first() {
-    let mut world = World::new();
-    let start_ms = clock_ms(&world);
-    let cancel = |world: &mut World, signed_ms: u64| {
-        world.signed_ms = signed_ms;
-        let request = world.reverse("a");
-        world.run_until_idle();
-        assert_eq!(reply_to(world, request), CLOSED);
-        world.log.len()
-    };
-    let once = cancel(&mut world, start_ms + 10);
-    assert_eq!(cancel(&mut world, start_ms + 10), once, "the same again writes nothing");
-    assert_eq!(cancel(&mut world, start_ms + 9), once, "nor does an older one");
-    assert_eq!(cancel(&mut world, start_ms + 30), once + 1);
-    assert!(!pays(&mut world, "a", start_ms + 20));
-    assert!(pays(&mut world, "a", start_ms + 31));
-    world.assert_follower_agrees();
+/// The last format level without markers.
+fn without_markers() -> World {
+    World::at_level(Level::PROBES, config(vec![channel(1)]), None)
 }
 
 #[test]
@@ -241,12 +201,11 @@ fn c10_an_acknowledged_cancel_survives_any_crash() {
 }
 
 #[test]
-fn c10_an_order_id_is_free_again_once_no_delayed_pay_can_be_accepted() {
-    let mut world = World::new();
+fn c10_below_level_9_an_order_id_is_free_again_once_no_delayed_pay_can_be_accepted() {
+    let mut world = without_markers();
     world.close("a");
     world.run_until_idle();
     world.advance(world.config.tombstone_us - SECOND);
-    assert!(!pays(&mut world, "a", 0));
     assert_eq!(world.query("a").state, OrderState::Closed);
     world.advance(SECOND);
     let request = world.send_query("a");
@@ -257,8 +216,8 @@ fn c10_an_order_id_is_free_again_once_no_delayed_pay_can_be_accepted() {
 }
 
 #[test]
-fn c10_invented_order_ids_cannot_fill_memory() {
-    let mut world = World::new();
+fn c10_invented_order_ids_cannot_fill_memory_with_tombstones() {
+    let mut world = without_markers();
     let all = (0..).map(|nth| world.close(&format!("n{nth}")));
     let blocked = all.take(16_384).count();
     world.run_until_idle();
@@ -327,20 +286,19 @@ fn c10_refunds_get_the_same_replies_as_for_a_cancelled_payment() {
     let mut world = World::new();
     let codes = |world: &mut World| {
         let request = world.refund("a", "r", 1);
-        (world.refund_reply(request).expect("at once").code, world.query_refund("a", "r").code)
+        world.run_until_idle();
+        (world.refund_reply(request).expect("durable").code, world.query_refund("a", "r").code)
     };
     world.close("a");
-    assert_eq!(codes(&mut world), (Code::OrderNotFound, Code::OrderNotFound), "not durable yet");
-    world.run_until_idle();
     assert_eq!(codes(&mut world), (Code::NotPaid, Code::RefundNotFound));
     world.advance(3_600 * SECOND);
-    assert_eq!(codes(&mut world), (Code::OrderNotFound, Code::OrderNotFound));
+    world.evict();
+    assert_eq!(codes(&mut world), (Code::NotPaid, Code::RefundNotFound));
 }
 
 #[test]
-fn c10_a_new_leader_counts_no_unknown_id_as_a_refund_from_level_11_on() {
-    for (level, code) in [(Level::FORCED_REMOVALS, Some(Code::RateLimited)), (Level::NEWEST, None)]
-    {
+fn c10_a_new_leader_counts_only_old_levels_tombstones_as_refunds() {
+    for (level, code) in [(Level::PROBES, Some(Code::RateLimited)), (Level::NEWEST, None)] {
         let mut world = World::at_level(level, config(vec![channel(1)]), None);
         world.paid("paid", 100);
         let limits = Limits { refund_per_minute: 1, burst: 1, ..limits() };

@@ -80,7 +80,11 @@ impl Cluster {
             self.checker.on_rejection(correlation);
         }
         match (&body.fields, action) {
-            (Fields::Order(body), _) => self.checker.on_response(key, body),
+            (Fields::Order(body), _) => {
+                if self.checker.on_response(key, body) {
+                    self.repeat_closed(key);
+                }
+            }
             (
                 Fields::Refund(body),
                 CallAction::Refund { refund } | CallAction::QueryRefund { refund },
@@ -105,6 +109,18 @@ impl Cluster {
         self.retry(next);
         for key in std::mem::take(&mut self.clients.newly_final) {
             self.follow_up(key);
+        }
+    }
+
+    /// Makes a stuck job repeat the pay request of a closed order, soon and when the order's record
+    /// may have left memory.
+    fn repeat_closed(&mut self, key: usize) {
+        for bound_us in [100 * MS, 3 * SECOND] {
+            if self.happens("late repeat", 60) {
+                let call = self.clients.call(key, CallAction::Pay { minor: 100 }, false);
+                let after = self.random.below(bound_us);
+                self.schedule(after, Event::Call(call, 0));
+            }
         }
     }
 

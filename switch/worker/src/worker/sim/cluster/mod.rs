@@ -377,6 +377,7 @@ impl Cluster {
             let states = (0..self.setup.shards).map(|it| self.checker.shadow(it).state_hash());
             println!("final: {:x?}, states {:02x?}", self.trace, Vec::from_iter(states));
         }
+        let stats = (0..self.setup.shards).map(|it| self.checker.shadow(it).stats());
         Summary {
             trace: self.trace,
             virtual_us: self.now(),
@@ -384,7 +385,7 @@ impl Cluster {
             crashes: self.crashes,
             terms: self.checker.terms(),
             blocks: self.checker.blocks(),
-            payments: (0..self.setup.shards).map(|it| self.checker.shadow(it).stats().orders).sum(),
+            payments: stats.map(|it| it.orders - it.markers).sum(),
             responses: self.clients.responses,
             installed: self.sites.iter().map(Site::installed).sum(),
             lookups: self.sites.iter().map(Site::lookups).sum(),

@@ -317,19 +317,15 @@ fn a_restore_voids_earlier_links() {
 }
 
 #[test]
-fn closed_links_stay_blocked_until_they_expire_and_fill_half_the_table() {
-    let mut world = shop();
-    let mut close = |at: u32| send_as(&mut world, kind::CLOSE, &format!("n{at}"), SHOP).code();
-    assert!((0..8_192).all(|at| close(at) == Code::Ok));
-    assert_eq!((close(8_192), close(0)), (Code::RateLimited, Code::Ok));
-    world.close("api");
-    world.run_until_idle();
-    assert_eq!(world.query("api").state, OrderState::Closed);
-    world.jump(world.now.mono_us + 3_599 * SECOND);
-    assert_eq!(world.query("n1").state, OrderState::Closed);
-    world.jump(world.now.mono_us + SECOND);
-    let later = Checkout { time_ms: SHOP.time_ms + 3_600_000, ..SHOP };
-    assert_eq!(send_as(&mut world, kind::CLOSE, "next", later).code(), Code::Ok);
+fn an_unrecorded_link_is_closed_for_ever_or_at_level_8_until_it_expires() {
+    for (level, state) in [(Level::PROBES, OrderState::None), (Level::NEWEST, OrderState::Closed)] {
+        let mut world = World::at_level(level, config(vec![channel(1)]), None);
+        assert_eq!(send_as(&mut world, kind::CLOSE, "a*1", SHOP).code(), Code::Ok);
+        world.jump(world.now.mono_us + 3_599 * SECOND);
+        assert_eq!(world.query("a*1").state, OrderState::Closed);
+        world.jump(world.now.mono_us + SECOND);
+        assert_eq!(world.query("a*1").state, state);
+    }
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Tests of payment links and scans of collection codes while the leader looks for payments that a
 //! restore has lost (the restore window). A try is one of their payments, such as "a*1".
 
+mod closed;
+
 use super::*;
 use crate::order::PayFlags;
 use crate::routing::{ChannelFilter, Routes};
