@@ -107,7 +107,7 @@ fn an_order_cancelled_before_its_payment_arrived_is_explained() {
     let explain = |no| deployment.admin(&["explain", m.id.as_str(), no]);
     let story = done(&explain("early"));
     assert!(
-        story.contains("cancelled before its payment request") && story.contains("shut"),
+        story.contains("Its ID is closed for ever") && story.contains("link_closed"),
         "{story}"
     );
     assert!(!explain("never").status.success());

@@ -43,8 +43,8 @@ pub struct EngineConfig {
     pub refund_window_us: u64,
     /// How long after payment a reverse is accepted, microseconds.
     pub reverse_window_us: u64,
-    /// How long an order ID stays blocked after a cancel overtook its pay request, in microseconds.
-    /// It covers the time in which any site may still accept a copy of that request.
+    /// How long a cancel that overtook its pay request blocks the order ID below format level 9, in
+    /// microseconds. It covers the time in which any site may still accept a copy of that request.
     pub tombstone_us: u64,
     /// How far in the future `time_expire` may be, in microseconds.
     pub expire_max_us: u64,

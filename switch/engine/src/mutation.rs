@@ -19,6 +19,8 @@ pub enum Mutation {
     NewIdOnRefundRetry,
     /// A late copy of a pay request is accepted, although its order ID was cancelled.
     CopyIsNew,
+    /// An order ID that was cancelled before its payment becomes free again.
+    CloseExpires,
     StepDownKeepsProposals,
     ReadWithoutBarrier,
     /// Applied payments do not count towards limits, so a new leader grants them again.

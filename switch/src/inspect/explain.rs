@@ -69,8 +69,7 @@ enum Subject {
     OrderId {
         mch_id: MchId,
         out_trade_no: OutTradeNo,
-        /// When the tombstone expires, if the order was cancelled before its payment request
-        /// arrived.
+        /// Until when the ID is closed, if it was cancelled before its payment request arrived.
         closed_until_ms: Option<u64>,
     },
 }
@@ -100,6 +99,9 @@ impl Subject {
             }
             (Self::OrderId { mch_id, out_trade_no, .. }, Record::Tombstone(tombstone)) => {
                 (&tombstone.mch_id, &tombstone.out_trade_no) == (mch_id, out_trade_no)
+            }
+            (Self::OrderId { mch_id, out_trade_no, .. }, Record::Begin(begin)) => {
+                begin.is_marker() && (&begin.mch_id, &begin.out_trade_no) == (mch_id, out_trade_no)
             }
             (Self::OrderId { .. }, _) => false,
         }
@@ -144,7 +146,7 @@ fn segments_to_read(
     if segments.len() <= FULL_SCAN_MAX {
         return Ok(None);
     }
-    // The newest segments may hold the records of an open payment, or a tombstone.
+    // The newest segments may hold the records of an open payment, or a recent close.
     let newest = segments.iter().copied().filter(|segment| *segment >= begins);
     let Subject::Payment(payment) = subject else { return Ok(Some(newest.collect())) };
     let payment = &payment.narrator.order;
@@ -244,7 +246,8 @@ fn timeline(log_dir: &Path, shard: u16, subject: &Subject) -> Result<Option<Expl
     let acked: BTreeMap<_, _> = found.records.iter().filter_map(|it| it.delivered).collect();
     let texts = found.records.iter().flat_map(|record| record.texts.clone()).collect();
     let records: Vec<_> = found.records.into_iter().map(|record| record.entry).collect();
-    let has_beginning = records.first().is_some_and(|it| matches!(&*it.kind, "begin" | "shut"));
+    let has_beginning =
+        records.first().is_some_and(|it| matches!(&*it.kind, "begin" | "shut" | "link_closed"));
     let explain = Explain {
         shard,
         // The first records' segments were deleted, so the state comes from a checkpoint.
@@ -359,7 +362,7 @@ mod tests {
         Log::open(config, Notify::new().unwrap(), &mut |_| Ok(())).unwrap().0
     }
 
-    /// The engine forgets a tombstone within minutes, but the log keeps it.
+    /// The engine forgets an expired tombstone, but the log keeps it.
     #[test]
     fn an_order_id_cancelled_long_ago_differs_from_an_unused_one() {
         let dir = tempfile::tempdir().unwrap();

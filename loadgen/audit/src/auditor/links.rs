@@ -2,7 +2,7 @@
 //!
 //! Invariants 3 and 24 check against the wallets' ledgers that a FAILED or CLOSED payment is
 //! neither payable nor paid. So it suffices that each try begins after its predecessor has ended in
-//! one of those states. A *marker* is a log record that holds a link's terms or closes the link.
+//! one of those states. A *marker* is a log record that holds a link's terms or closes an ID.
 
 use super::Auditor;
 use crate::log::{DumpLine, Fact};
@@ -12,7 +12,7 @@ use protocol::channel::order_digest;
 use protocol::id::{MchId, OutTradeNo};
 use std::collections::HashMap;
 
-/// The terms of payment links, by the digest of the order ID. `None` marks a closed link.
+/// The terms of payment links, by the digest of the order ID. `None` marks a closed order ID.
 pub(super) type Markers = HashMap<[u8; 16], Option<Terms>>;
 
 pub(crate) struct Terms {
@@ -57,7 +57,7 @@ impl Auditor {
 
     pub(super) fn check_unmarked(&mut self, digest: [u8; 16]) {
         if self.markers.contains_key(&digest) {
-            let detail = "the order ID of a link, or of a closed link's payment, was reused";
+            let detail = "a closed order ID, or that of a link, was reused";
             self.violation(Rule::LinkTerms, Some(digest), detail.to_owned());
         }
     }

@@ -44,11 +44,12 @@ impl Auditor {
         }
     }
 
-    /// Whether a response reports an order that a tombstone closed.
+    /// Whether a response reports an order that a marker or tombstone closed.
     pub(super) fn is_tombstone_ack(&self, digest: &[u8; 16], ack: &Ack, outcome: State) -> bool {
         ack.is_ok()
             && outcome == State::Closed
             && ack.transaction == 0
-            && self.tombstones.contains_key(digest)
+            && (self.tombstones.contains_key(digest)
+                || self.markers.get(digest).is_some_and(Option::is_none))
     }
 }

@@ -9,8 +9,18 @@ impl Scenario {
     fn tombstone(&mut self, signed_ms: u64) {
         let (mch_id, id) = (*self.run.merchant(self.k), self.run.plan.out_trade_no(self.k));
         let (mch_id, out_trade_no) = (mch_id.as_str(), id.as_str());
+        self.log_close(0, Fact::Tombstone { mch_id, out_trade_no, signed_ms, until_ms: UNTIL_MS });
+    }
+
+    /// Logs the marker that closes the payment's order ID.
+    fn marker(&mut self) {
+        let (mch_id, id) = (*self.run.merchant(self.k), self.run.plan.out_trade_no(self.k));
+        let (mch_id, id) = (mch_id.as_str(), id.as_str());
+        self.log_close(1, Fact::Marker { mch_id, id, amount: 0, currency: "", expire_ms: 0 });
+    }
+
+    fn log_close(&mut self, sequence: u64, fact: Fact<'_>) {
         self.records += 1;
-        let fact = Fact::Tombstone { mch_id, out_trade_no, signed_ms, until_ms: UNTIL_MS };
         let (index, at_us) = (self.records, AT_US);
         let line = DumpLine {
             shard: 2,
@@ -18,7 +28,7 @@ impl Scenario {
             term: 1,
             record: 0,
             at_us,
-            sequence: 0,
+            sequence,
             fact,
             has_card_number: false,
             account: "",
@@ -70,7 +80,11 @@ impl Scenario {
 }
 
 #[test]
-fn closed_without_a_payment_is_correct_if_the_log_has_a_tombstone() {
+fn closed_without_a_payment_is_correct_if_the_log_has_a_marker_or_tombstone() {
+    let mut test = Scenario::new();
+    test.marker();
+    test.ack_closed();
+    assert_eq!(test.broken(), CLEAN);
     let mut test = Scenario::new();
     test.tombstone(7);
     test.ack_closed();

@@ -18,6 +18,9 @@ use protocol::id::{MchId, OutTradeNo, ShortText};
 use std::sync::Arc;
 
 impl Engine {
+    /// The end of the year 9999, in Unix milliseconds. It stands for "for ever" where a date is due.
+    pub const FOR_EVER_MS: u64 = 253_402_300_799_000;
+
     /// The committed merchants, in no particular order. Loading a checkpoint does not report them
     /// through [`crate::Outputs::merchants`].
     pub fn merchants(&self) -> impl Iterator<Item = &Merchant> {
@@ -68,12 +71,14 @@ impl Engine {
             && *self.state.drains == Drains::default()
     }
 
-    /// Until when an order ID that was cancelled before its payment is blocked, Unix milliseconds.
+    /// Until when an order ID that was cancelled before its payment is closed, in Unix milliseconds.
     pub fn blocked_until_ms(&self, mch_id: &MchId, no: &OutTradeNo, now: Now) -> Option<u64> {
-        self.state
-            .tombstones
-            .find(&order_digest(mch_id, no), now)
-            .map(|tombstone| tombstone.until_ms)
+        let (digest, tombstones) = (order_digest(mch_id, no), &self.state.tombstones);
+        if self.link_closed_ms(&digest).is_some() || tombstones.since_restore.contains_key(&digest)
+        {
+            return Some(Self::FOR_EVER_MS);
+        }
+        tombstones.find(&digest, now).map(|tombstone| tombstone.until_ms)
     }
 
     /// A merchant's or the shard's committed settings, or `None` if there is no such merchant.

@@ -13,8 +13,8 @@ pub(crate) type Digest = [u8; 16];
 pub(crate) struct Tombstone {
     /// Merchant's index in the directory.
     pub(crate) merchant: u32,
-    /// When the newest cancel was signed, in Unix milliseconds. Pay requests that were signed later
-    /// are not blocked, unless this is 0.
+    /// When the newest cancel was signed, in Unix milliseconds. Leaders up to version 0.9.0
+    /// accept pay requests that were signed later, unless this is 0.
     pub(crate) signed_ms: u64,
     /// When the order ID was closed, in Unix milliseconds.
     pub(crate) since_ms: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Tombstone {
 }
 
 /// Merges the signing times of two cancels of one order ID. Returns 0 if either is unsigned.
-pub(crate) fn merge_signed_ms(one_ms: u64, other_ms: u64) -> u64 {
+fn merge_signed_ms(one_ms: u64, other_ms: u64) -> u64 {
     if one_ms == 0 || other_ms == 0 { 0 } else { one_ms.max(other_ms) }
 }
 
@@ -33,8 +33,8 @@ pub(crate) struct Tombstones {
     pub(crate) by_expiry: BTreeSet<(u64, Digest)>,
     /// The number of tombstones of each merchant.
     pub(crate) counts: BTreeMap<u32, u32>,
-    /// The order IDs that were closed since a restore and have no payment. A lost charge that turns
-    /// up under one is refunded.
+    /// The order IDs that were closed since a restore and have no payment or marker. A lost charge
+    /// that turns up under one is refunded.
     pub(crate) since_restore: BTreeMap<Digest, OutTradeNo>,
     /// The payment links with a payment that was recreated after a restore. Their IDs get no
     /// tombstone, even if the links' own records are lost.

@@ -114,6 +114,7 @@ fn every_mutated_rule_is_caught() {
         (Mutation::CancelIgnoresRefunds, ""),
         (Mutation::NewIdOnRefundRetry, "9: "),
         (Mutation::CopyIsNew, ""),
+        (Mutation::CloseExpires, "begins behind its cancellation"),
         (Mutation::LeavesUnstored, ""),
         (Mutation::LostChargeIsRetried, "is charged"),
         (Mutation::RestoreIsFailover, "was PAID and is undone"),

@@ -46,10 +46,13 @@ fn head(explain: &Explain) -> Vec<String> {
         ),
     ];
     if let Some(until_ms) = explain.closed_until_ms {
+        let end = match until_ms {
+            crate::engine::Engine::FOR_EVER_MS => "for ever".to_owned(),
+            _ => format!("until {}", time(until_ms)),
+        };
         lines.push(format!(
-            "no payment: the order was cancelled before its payment request arrived. Until {}, a \
-             request signed before the cancellation returns CLOSED",
-            time(until_ms)
+            "no payment: the order was cancelled before its payment request arrived. Its ID is \
+             closed {end}"
         ));
     } else if !story.sentence.is_empty() {
         let end = match (story.finished_at_ms, story.executes_by_ms) {

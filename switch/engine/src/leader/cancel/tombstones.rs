@@ -1,53 +1,50 @@
-//! Tombstones: order IDs cancelled before their payment arrived (docs/internals/state-machine.md,
-//! C10).
+//! Order IDs that are cancelled before their payment arrives (docs/internals/state-machine.md, C10).
 //!
-//! A till that gives up waiting may cancel while its pay request is still in transit: another site
-//! holds it for a leader, or a gateway resends it. So the order ID is blocked until no copy of that
-//! request can be accepted any more, and a copy gets the response CLOSED. A tombstone is not a
-//! payment: it has no transaction ID and no event, and it has its own kind of record.
+//! A shop may cancel an order whose pay request is lost or in transit, and a stuck job may repeat
+//! that request at any time. So the ID gets a marker (`checkout/links.rs`), which closes it for ever.
+//!
+//! A *tombstone* closes an ID for a limited time, without occupying it. It stands in for the marker
+//! while an offer that a restore has lost may be paid, because that payment needs the ID for its
+//! refund. Format levels below 9 have only tombstones.
 
-use crate::input::{Now, OrderInput, PayInput, Waiter};
+use crate::input::{Now, OrderInput, Origin, PayInput, Waiter};
+use crate::leader::checkout::links::Requester;
 use crate::leader::{CANNOT_WAIT, Rejected};
 use crate::output::{Fields, Outputs, Reply};
 use crate::record::{Record, TombstonePut};
-use crate::state::tombstones::{Digest, Tombstone, Tombstones, merge_signed_ms};
+use crate::state::tombstones::{Digest, Tombstones};
 use crate::{Engine, LINK_LIFE_MAX_MS, Mutation};
+use protocol::channel::order_digest;
 use protocol::code::{Code, OrderState, Reason};
 use protocol::id::{OutTradeNo, ShortText};
-use protocol::message::{OrderRef, OrderReply};
+use protocol::message::{OrderRef, OrderReply, kind};
 use protocol::money::{Amount, Currency};
 
 /// The maximum number of tombstones per shard, at about 100 bytes each.
 const PER_SHARD_MAX: usize = 65_536;
 /// The maximum number of tombstones per merchant, so that others always have space.
 const PER_MERCHANT_MAX: u32 = 16_384;
-/// The lowest rate limit on tombstones. A merchant whose limits are 0 may still have a pay request
+/// The lowest rate limit on closing unused IDs. A merchant whose limits are 0 may still have a pay request
 /// in transit, and must be able to cancel it.
 const PER_MINUTE_MIN: u32 = 60;
+/// The longest retry delay when no tombstone fits. A marker may be possible before one expires.
+const RETRY_MAX_MS: u64 = 3_600_000;
+/// The life of a tombstone that awaits its marker. It is renewed when half is left, so it outlasts
+/// two weeks without a leader, or with one of an earlier version.
+const STAND_IN_MS: u64 = 30 * 24 * 3_600_000;
 
-/// Which pay request an earlier cancel of the same order ID was meant for.
+/// Whether a pay request's order ID was cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CancelBefore {
-    /// There was no cancel.
     None,
-    /// The cancel was for this pay request, or one that cannot be distinguished from it.
     OfThis,
-    /// The cancel was for an earlier pay request, which never arrived.
+    #[expect(dead_code)]
     OfEarlier,
 }
 
-/// Whether a cancel applies to a pay, by their signing times (0: unsigned). The pay counts as the
-/// later one only if both are signed.
-fn cancel_applies(cancel_ms: u64, pay_ms: u64) -> bool {
-    cancel_ms == 0 || pay_ms == 0 || pay_ms <= cancel_ms
-}
-
-/// The proposed, uncommitted cancels of one order ID.
+/// The proposed, uncommitted tombstones of one order ID.
 pub(crate) struct ProposedTombstone {
-    pub(crate) out_trade_no: OutTradeNo,
-    /// The newest cancel's signing time, or 0 if the tombstone blocks every pay request.
-    pub(crate) signed_ms: u64,
-    until_ms: u64,
+    out_trade_no: OutTradeNo,
     /// The number of records that are not applied yet.
     records: u32,
     callers: Vec<Caller>,
@@ -56,7 +53,7 @@ pub(crate) struct ProposedTombstone {
 /// A request that awaits the response that its order ID is closed.
 #[derive(Clone, Copy)]
 pub(crate) struct Caller {
-    waiter: Waiter,
+    pub(crate) waiter: Waiter,
     replayed: bool,
     /// A pay's amount and currency, which its response repeats.
     money: Option<(Amount, Currency)>,
@@ -69,15 +66,21 @@ impl Caller {
     }
 
     pub(crate) fn of_query(query: &OrderInput) -> Self {
-        Self { waiter: query.origin.waiter, replayed: false, money: None }
+        Self::first(query.origin.waiter)
     }
 
-    fn of_cancel(cancel: &OrderInput, replayed: bool) -> Self {
-        Self { waiter: cancel.origin.waiter, replayed, money: None }
+    /// A request that repeats no earlier one.
+    pub(crate) fn first(waiter: Waiter) -> Self {
+        Self { waiter, replayed: false, money: None }
+    }
+
+    /// A request for an ID that is closed already.
+    pub(crate) fn later(waiter: Waiter) -> Self {
+        Self { replayed: waiter.kind != kind::QUERY, ..Self::first(waiter) }
     }
 
     /// Builds the same response as for a cancelled payment, but without a transaction ID.
-    fn reply(self, out_trade_no: &OutTradeNo, tombstone: &Tombstone) -> Reply {
+    pub(crate) fn reply(self, out_trade_no: &OutTradeNo, closed_ms: u64) -> Reply {
         let fields = Fields::Order(OrderReply {
             code: Code::Ok,
             retry_after_ms: 0,
@@ -90,7 +93,7 @@ impl Caller {
             refunded: 0,
             refunding: 0,
             channel: 0,
-            finished_at_ms: tombstone.since_ms,
+            finished_at_ms: closed_ms,
             leader_hint: 0,
             out_trade_no: (*out_trade_no).into(),
             channel_ref: ShortText::EMPTY,
@@ -109,27 +112,20 @@ impl Tombstones {
         // With 0 milliseconds left, applying the new record itself drops the oldest entry.
         match first_ms.saturating_sub(now.wall_us / 1000) {
             0 => Ok(()),
-            left_ms => Err(Rejected(Code::RateLimited, left_ms.try_into().unwrap_or(u32::MAX))),
+            left_ms => Err(Rejected(Code::RateLimited, left_ms.min(RETRY_MAX_MS) as u32)),
         }
     }
 
-    /// Checks that a payment link's order ID may be blocked until `until_ms`. Such tombstones last
-    /// for hours, so they must leave half of the capacity to others.
-    fn check_link_space(
-        &self,
-        merchant: u32,
-        digest: &Digest,
-        until_ms: u64,
-        now: Now,
-    ) -> Result<(), Code> {
-        let expired = self.by_expiry.iter().take_while(|(end_ms, _)| *end_ms <= now.wall_us / 1000);
-        let own_expired = expired.clone().filter(|(_, it)| self.by_digest[it].merchant == merchant);
-        let own = self.counts.get(&merchant).copied().unwrap_or(0);
-        let has_space = self.by_digest.len() - expired.count() < PER_SHARD_MAX / 2
-            && own - (own_expired.count() as u32) < PER_MERCHANT_MAX / 2;
-        let is_retry = self.by_digest.get(digest).is_some_and(|known| known.until_ms >= until_ms);
-        if has_space || is_retry { Ok(()) } else { Err(Code::RateLimited) }
+    /// Whether a tombstone awaits its marker, and needs no renewal yet.
+    fn is_fresh(&self, digest: &Digest, now: Now) -> bool {
+        self.since_restore.contains_key(digest)
+            && self.by_digest.get(digest).is_some_and(|it| it.until_ms > renewal_ms(now))
     }
+}
+
+/// A tombstone that ends by this time is due for renewal.
+fn renewal_ms(now: Now) -> u64 {
+    now.wall_us / 1000 + STAND_IN_MS / 2
 }
 
 impl Engine {
@@ -145,54 +141,19 @@ impl Engine {
         found.map_err(|it| self.state.tombstones.find(digest, now).map_or(it, |_| closed.into()))
     }
 
-    /// The signing time of the newest cancel of an order ID, committed or proposed.
-    fn cancel_signed_ms(&self, digest: &Digest, now: Now) -> Option<u64> {
-        let known = self.state.tombstones.find(digest, now).map(|it| it.signed_ms);
-        let proposed = self.leader.tombstones.get(digest).map(|proposed| proposed.signed_ms);
-        match (known, proposed) {
-            (Some(known), Some(proposed)) => Some(merge_signed_ms(known, proposed)),
-            (known, proposed) => known.or(proposed),
-        }
-    }
-
-    /// Whether a cancel came before this pay, whose order ID has no payment.
+    /// Whether an order ID has a tombstone, committed or proposed.
     #[inline]
+    pub(crate) fn has_tombstone(&self, digest: &Digest, now: Now) -> bool {
+        (self.state.tombstones.find(digest, now).is_some()
+            || self.leader.tombstones.contains_key(digest))
+            && !self.mutated(Mutation::CopyIsNew)
+    }
+
     pub(crate) fn cancel_before(&self, pay: &PayInput<'_>, now: Now) -> CancelBefore {
-        match self.cancel_signed_ms(&pay.digest, now) {
-            None => CancelBefore::None,
-            Some(cancel_ms)
-                if cancel_applies(cancel_ms, pay.signed_ms)
-                    && !self.mutated(Mutation::CopyIsNew) =>
-            {
-                CancelBefore::OfThis
-            }
-            Some(_) => CancelBefore::OfEarlier,
-        }
+        if self.has_tombstone(&pay.digest, now) { CancelBefore::OfThis } else { CancelBefore::None }
     }
 
-    /// Whether earlier cancels already have this one's full effect. It then needs no record, so an
-    /// attacker who replays a signed cancel cannot use up the merchant's rate limit, even by
-    /// changing the unsigned flag `blocks_order`.
-    fn is_redundant(&self, cancel: &OrderInput, now: Now) -> bool {
-        // An unsigned cancel may be a newer one, meant for a newer pay.
-        match self.cancel_signed_ms(&cancel.digest, now).filter(|_| cancel.signed_ms != 0) {
-            None => false,
-            Some(0) => {
-                let known = self.state.tombstones.find(&cancel.digest, now).map(|it| it.until_ms);
-                let proposed = self.leader.tombstones.get(&cancel.digest).map(|it| it.until_ms);
-                let link_ms = cancel.origin.checkout.map_or(0, |link| link.time_ms);
-                known.max(proposed) >= Some(self.signed_block_end_ms(cancel).max(link_ms))
-            }
-            Some(known_ms) => !cancel.blocks_order && cancel.signed_ms <= known_ms,
-        }
-    }
-
-    /// Returns when the tombstone ends by its signer's clock, which a replay cannot change.
-    fn signed_block_end_ms(&self, cancel: &OrderInput) -> u64 {
-        cancel.signed_ms.saturating_add(self.config.tombstone_us / 1000)
-    }
-
-    /// Cancels an order ID that has no payment, and responds CLOSED once that is durable.
+    /// Handles a cancel that finds no payment.
     pub(super) fn block_order_id(
         &mut self,
         merchant: u32,
@@ -200,61 +161,95 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejected> {
-        let OrderRef::OutTradeNo(out_trade_no) = cancel.order else {
+        let (OrderRef::OutTradeNo(id), true) = (cancel.order, self.state.level.has_tombstones())
+        else {
             return Err(Code::OrderNotFound.into());
         };
-        if !self.state.level.has_tombstones() {
-            return Err(Code::OrderNotFound.into());
-        }
-        let digest = cancel.digest;
-        // `blocks_order` is logged like an unsigned cancel, which every version enforces.
-        let signed_ms = if cancel.blocks_order { 0 } else { cancel.signed_ms };
-        let known_ms = self.cancel_signed_ms(&digest, now);
-        if self.is_redundant(cancel, now) {
-            let caller = Caller::of_cancel(cancel, true);
-            return self.reply_already_closed(&digest, &out_trade_no, caller, now, out);
-        }
-        let waiting =
-            self.leader.tombstones.get(&digest).map_or(0, |proposed| proposed.callers.len());
-        if waiting >= usize::from(self.config.waiters_per_order_max) {
-            return Err(CANNOT_WAIT);
-        }
-        if known_ms.is_none() {
-            self.state.tombstones.check_space(merchant, now)?;
-        }
-        let mut until_ms = (now.wall_us + self.config.tombstone_us) / 1000;
-        if cancel.blocks_order || known_ms == Some(0) {
-            until_ms = until_ms.max(self.signed_block_end_ms(cancel));
-        }
-        if let Some(link) = cancel.origin.checkout.filter(|link| link.time_ms > until_ms) {
-            until_ms = link.time_ms.min(until_ms + LINK_LIFE_MAX_MS);
-            self.state.tombstones.check_link_space(merchant, &digest, until_ms, now)?;
-        }
-        if let Some(end_ms) = self.lost_offers_end_ms(merchant).filter(|end_ms| *end_ms > until_ms)
-            && self.state.tombstones.check_link_space(merchant, &digest, end_ms, now).is_ok()
-        {
-            until_ms = end_ms;
-        }
-        self.take_tombstone_rate(merchant, now)?;
-        let record =
-            TombstonePut { mch_id: cancel.origin.mch_id, out_trade_no, signed_ms, until_ms };
-        self.propose(now, &Record::Tombstone(record), out);
-        let new = ProposedTombstone {
-            out_trade_no,
-            signed_ms,
-            until_ms,
-            records: 0,
-            callers: Vec::new(),
-        };
-        let proposed = self.leader.tombstones.entry(digest).or_insert(new);
-        proposed.signed_ms = merge_signed_ms(proposed.signed_ms, signed_ms);
-        proposed.until_ms = proposed.until_ms.max(until_ms);
-        proposed.records += 1;
-        proposed.callers.push(Caller::of_cancel(cancel, false));
-        Ok(())
+        let replayed = self.has_tombstone(&cancel.digest, now);
+        let caller = Caller { replayed, ..Caller::first(cancel.origin.waiter) };
+        self.close_unused_id(merchant, &cancel.origin, id, caller, now, out)
     }
 
-    /// Applies the rate limit on tombstones, which is separate so that refunds cannot use it up. It
+    /// Closes an order ID that has no payment, and responds CLOSED once that is durable.
+    #[cold]
+    pub(crate) fn close_unused_id(
+        &mut self,
+        merchant: u32,
+        origin: &Origin,
+        id: OutTradeNo,
+        caller: Caller,
+        now: Now,
+        out: &mut Outputs,
+    ) -> Result<(), Rejected> {
+        let (digest, now_ms) = (order_digest(&origin.mch_id, &id), now.wall_us / 1000);
+        let until_ms = if !self.state.level.records_links() || self.mutated(Mutation::CloseExpires)
+        {
+            let end_ms = now_ms + self.config.tombstone_us / 1000;
+            let link_ms = origin.checkout.map_or(0, |link| link.time_ms);
+            link_ms.clamp(end_ms, end_ms + LINK_LIFE_MAX_MS)
+        } else if self.state.tombstones.is_fresh(&digest, now)
+            || self.leader.tombstones.contains_key(&digest)
+        {
+            return self.reply_already_closed(&digest, &id, caller, now, out);
+        } else if self.has_payable_lost_offers(merchant, now) {
+            now_ms + STAND_IN_MS
+        } else {
+            self.check_marker_space()?;
+            self.take_tombstone_rate(merchant, now)?;
+            let sequence = self.propose_closed(merchant, origin, id, ShortText::EMPTY, now, out);
+            self.report_marker(sequence, Requester::Caller(caller), out);
+            return Ok(());
+        };
+        if !self.has_tombstone(&digest, now) {
+            self.state.tombstones.check_space(merchant, now)?;
+        }
+        self.take_tombstone_rate(merchant, now)?;
+        self.propose_tombstone(origin, id, until_ms, now, out);
+        self.reply_already_closed(&digest, &id, caller, now, out)
+    }
+
+    fn propose_tombstone(
+        &mut self,
+        &Origin { mch_id, .. }: &Origin,
+        out_trade_no: OutTradeNo,
+        until_ms: u64,
+        now: Now,
+        out: &mut Outputs,
+    ) {
+        // With a signing time, a leader of an earlier version would accept a pay signed later.
+        let record = TombstonePut { mch_id, out_trade_no, signed_ms: 0, until_ms };
+        self.propose(now, &Record::Tombstone(record), out);
+        let new = ProposedTombstone { out_trade_no, records: 0, callers: Vec::new() };
+        let digest = order_digest(&mch_id, &out_trade_no);
+        self.leader.tombstones.entry(digest).or_insert(new).records += 1;
+    }
+
+    /// Gives the tombstones since a restore their markers once no lost charge can turn up, and
+    /// renews them until then. They are replicated, so any leader continues this.
+    pub(crate) fn sweep_tombstones(&mut self, now: Now, out: &mut Outputs) {
+        let (tombstones, is_over) = (&self.state.tombstones, self.is_past_lost_orders(now));
+        if !is_over && tombstones.by_expiry.first().is_none_or(|it| it.0 > renewal_ms(now)) {
+            return;
+        }
+        let due = tombstones.since_restore.iter().filter_map(|(digest, id)| {
+            let merchant = tombstones.by_digest.get(digest)?.merchant;
+            let is_busy = self.leader.tombstones.contains_key(digest)
+                || self.state.orders.find(digest, merchant, id).is_some();
+            let is_unpaid = is_over && !self.is_full() && !self.may_adopt(digest);
+            let is_due = is_unpaid || !tombstones.is_fresh(digest, now);
+            (is_due && !is_busy).then_some((merchant, *id, is_unpaid))
+        });
+        for (merchant, id, is_unpaid) in Vec::from_iter(due.take(self.config.leader_change_batch)) {
+            let origin = Origin::of_staff(self.state.merchants.at(merchant).merchant.mch_id);
+            if is_unpaid {
+                self.propose_closed(merchant, &origin, id, ShortText::EMPTY, now, out);
+            } else {
+                self.propose_tombstone(&origin, id, now.wall_us / 1000 + STAND_IN_MS, now, out);
+            }
+        }
+    }
+
+    /// Applies the rate limit on closing unused IDs, which refunds cannot use up. It
     /// is at least the payment rate, because each payment may be overtaken by its cancel.
     fn take_tombstone_rate(&mut self, merchant: u32, now: Now) -> Result<(), Rejected> {
         let limits = self.state.merchants.at(merchant).merchant.limits_at(now.wall_us / 1000);
@@ -285,7 +280,7 @@ impl Engine {
             return Ok(());
         }
         let tombstone = self.state.tombstones.find(digest, now).ok_or(Code::OrderNotFound)?;
-        out.replies.push(caller.reply(out_trade_no, tombstone));
+        out.replies.push(caller.reply(out_trade_no, tombstone.since_ms));
         Ok(())
     }
 
@@ -299,9 +294,8 @@ impl Engine {
         let proposed = self.leader.tombstones.remove(digest);
         let tombstone = self.state.tombstones.by_digest.get(digest);
         let (Some(proposed), Some(tombstone)) = (proposed, tombstone) else { return };
-        let replies =
-            proposed.callers.iter().map(|caller| caller.reply(&proposed.out_trade_no, tombstone));
-        out.replies.extend(replies);
+        let reply = |caller: &Caller| caller.reply(&proposed.out_trade_no, tombstone.since_ms);
+        out.replies.extend(proposed.callers.iter().map(reply));
     }
 
     /// Drops the proposals on step-down, and rejects their requests with `NotLeader`.

@@ -2,9 +2,11 @@
 //!
 //! A marker is a `Begin` record that occupies an order ID but is not a payment. It is final at
 //! once, and moves to the history. Under a link's ID it holds the link's terms. Under the ID of a
-//! try, which is one of the payments behind a link, it closes the link.
+//! try, which is one of the payments behind a link, it closes the link. Under any other ID, it
+//! closes that ID (C10).
 
 use crate::input::{Input, Now, OrderInput, Origin, PayInput, Waiter};
+use crate::leader::cancel::tombstones::Caller;
 use crate::leader::staff::action::PendingAction;
 use crate::leader::{Postponed, Rejected, named_order};
 use crate::order::{Order, PayFlags};
@@ -13,7 +15,7 @@ use crate::payer::{PayerDetails, encode_fields};
 use crate::record::Begin;
 use crate::{Engine, RejectKind};
 use protocol::channel::order_digest;
-use protocol::code::{Code, Method, OrderState, Reason, Scene};
+use protocol::code::{Code, Method, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
 use protocol::message::{Checkout, LinkTerms, LinkValidity, Marker, OrderRef, Tags, kind};
 use protocol::money::{Amount, Currency};
@@ -26,17 +28,23 @@ const LOST_TRY_MARGIN_MIN_MS: u64 = 120_000;
 /// A request that gets its response from a committed marker.
 pub(crate) enum Requester {
     /// A LINK request whose terms match the marker's.
-    Creator { waiter: Waiter, replayed: bool },
+    Creator {
+        waiter: Waiter,
+        replayed: bool,
+    },
     /// An operator's command, by its ID.
     Staff(u64),
     /// Any other request for the marker's order ID.
     Other(Waiter),
+    Caller(Caller),
 }
 
 impl Requester {
     pub(crate) fn reject_not_leader(self, out: &mut Outputs) {
         match self {
-            Self::Creator { waiter, .. } | Self::Other(waiter) => {
+            Self::Creator { waiter, .. }
+            | Self::Other(waiter)
+            | Self::Caller(Caller { waiter, .. }) => {
                 out.replies.push(Reply::rejection(waiter, Code::NotLeader, 0));
             }
             Self::Staff(ticket) => out.admin.push((ticket, Err(AdminError::NotLeader))),
@@ -48,7 +56,7 @@ impl Requester {
 pub(super) struct NewMarker<'a> {
     pub(super) id: OutTradeNo,
     pub(super) money: (Amount, Currency),
-    /// The link's expiry in Unix milliseconds, or 0 if the marker closes a link.
+    /// The link's expiry in Unix milliseconds, or 0 if the marker closes its ID.
     pub(super) expire_ms: u64,
     pub(super) tags: Tags<'a>,
     /// The member of staff who creates the marker, or empty.
@@ -67,7 +75,7 @@ impl Order {
 }
 
 impl Begin<'_> {
-    /// Whether this record creates or closes a payment link, and starts no payment.
+    /// Whether this record creates a payment link or closes an order ID, and starts no payment.
     #[inline]
     pub fn is_marker(&self) -> bool {
         self.flags.has(PayFlags::MARKER)
@@ -141,7 +149,10 @@ impl Engine {
                 let reply = Reply::rejection(waiter, Code::IdempotencyConflict, 0);
                 (reply, Marker::Link(self.link_terms(sequence)))
             }
-            Requester::Other(waiter) => (closed_reply(marker, waiter), Marker::Closed),
+            Requester::Other(waiter) => {
+                (closed_reply(marker, Caller::later(waiter)), Marker::Closed)
+            }
+            Requester::Caller(caller) => (closed_reply(marker, caller), Marker::Closed),
         };
         reply.body.rare.get_or_insert_default().marker = Some(part);
         out.replies.push(reply);
@@ -227,7 +238,7 @@ impl Engine {
         let OrderRef::OutTradeNo(id) = close.order else { return Err(Code::OrderNotFound.into()) };
         let sequence =
             self.propose_link_end(merchant, &close.origin, id, ShortText::EMPTY, now, out)?;
-        self.report_marker(sequence, Requester::Other(close.origin.waiter), out);
+        self.report_marker(sequence, Requester::Caller(Caller::first(close.origin.waiter)), out);
         Ok(())
     }
 
@@ -285,13 +296,26 @@ impl Engine {
             return Err(Rejected(Code::ChannelUnavailable, 10_000));
         }
         self.check_marker_space()?;
-        // The record needs an amount. XXX is the ISO 4217 code for "no currency".
-        let money = Amount::new(1).zip(Currency::new(*b"XXX")).ok_or(Code::Internal)?;
-        let marker = NewMarker { id, money, expire_ms: 0, tags: Tags::default(), operator };
-        Ok(self.propose_marker(merchant, origin, &marker, now, out))
+        Ok(self.propose_closed(merchant, origin, id, operator, now, out))
     }
 
-    pub(super) fn check_marker_space(&self) -> Result<(), Code> {
+    /// Proposes the marker that closes an unused order ID for ever.
+    pub(crate) fn propose_closed(
+        &mut self,
+        merchant: u32,
+        origin: &Origin,
+        id: OutTradeNo,
+        operator: ShortText,
+        now: Now,
+        out: &mut Outputs,
+    ) -> u64 {
+        // The record needs an amount. XXX is the ISO 4217 code for "no currency".
+        let money = Amount::new(1).zip(Currency::new(*b"XXX")).expect("valid constants");
+        let marker = NewMarker { id, money, expire_ms: 0, tags: Tags::default(), operator };
+        self.propose_marker(merchant, origin, &marker, now, out)
+    }
+
+    pub(crate) fn check_marker_space(&self) -> Result<(), Code> {
         if !self.state.level.records_links() {
             return Err(Code::NoRoute);
         }
@@ -342,19 +366,13 @@ impl Engine {
     }
 }
 
-/// Builds the response for a closed link's unused try, as for an order ID cancelled in advance.
-fn closed_reply(marker: &Order, waiter: Waiter) -> Reply {
-    let code = match waiter.kind {
+/// Builds the response for a closed order ID, as for a cancelled payment.
+fn closed_reply(marker: &Order, caller: Caller) -> Reply {
+    let code = match caller.waiter.kind {
         kind::LINK => Code::IdempotencyConflict,
         kind::REFUND | kind::CAPTURE | kind::SHARE => Code::NotPaid,
         kind::QUERY_REFUND | kind::QUERY_SHARE => Code::RefundNotFound,
-        _ => Code::Ok,
+        _ => return caller.reply(&marker.out_trade_no, marker.finished_ms),
     };
-    let mut reply = Reply::rejection(waiter, code, 0);
-    if let (Fields::Order(fields), Code::Ok) = (&mut reply.body.fields, code) {
-        (fields.state, fields.reason) = (OrderState::Closed, Reason::Cancelled);
-        fields.finished_at_ms = marker.finished_ms;
-        fields.out_trade_no = marker.out_trade_no.into();
-    }
-    reply
+    Reply::rejection(caller.waiter, code, 0)
 }

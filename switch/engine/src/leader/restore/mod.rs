@@ -131,13 +131,21 @@ impl Engine {
             .filter(move |entry| entry.is_refund || is_recent)
     }
 
-    /// Until when a cancelled order ID stays blocked because a lost offer may be paid, Unix
-    /// milliseconds.
-    pub(super) fn lost_offers_end_ms(&self, merchant: u32) -> Option<u64> {
-        self.state.restore.since_ms()?;
-        let mut channels = self.config.channels.iter();
-        let has_offers = channels
-            .any(|it| it.rules.offers && self.possible_accounts(merchant, it.id).next().is_some());
-        has_offers.then(|| self.lost_orders_end_us() / 1000)
+    /// Whether an offer of the lost log may still be paid, if there was one.
+    fn is_within_lost_offers(&self, now: Now) -> bool {
+        self.state.restore.since_ms().is_some()
+            && now.wall_us / 1000 < self.lost_orders_end_ms() + self.lost_try_ms()
+    }
+
+    /// Whether a payer may still pay an offer of this merchant that no provider knows yet.
+    pub(super) fn has_payable_lost_offers(&self, merchant: u32, now: Now) -> bool {
+        let mut channels = self.config.channels.iter().filter(|it| it.rules.offers);
+        self.is_within_lost_offers(now)
+            && channels.any(|it| self.possible_accounts(merchant, it.id).next().is_some())
+    }
+
+    /// Whether every charge of the lost log is in the list by now.
+    pub(super) fn is_past_lost_orders(&self, now: Now) -> bool {
+        !self.is_within_lost_offers(now) && !self.expects_lost_orders(now)
     }
 }

@@ -28,7 +28,7 @@ pub(super) const PROBE_ORDINAL: u8 = 127;
 pub(super) const NO_PAYMENT: u64 = 1 << 43;
 /// The most probes of one merchant in a shard.
 const PROBES_MAX: usize = 4_096;
-/// How often cancelled order IDs are compared with the list of lost charges.
+/// How often cancelled order IDs are compared with the list of lost charges, and get their markers.
 const SWEEP_US: u64 = 5_000_000;
 
 /// One request of a probe.
@@ -192,12 +192,13 @@ impl Engine {
         if self.has_sweep() && self.leader.probes.next_sweep_us <= now.mono_us {
             self.leader.probes.next_sweep_us = now.mono_us + SWEEP_US;
             self.sweep_cancelled(now, out);
+            self.sweep_tombstones(now, out);
         }
         self.send_probe_queries(now, out);
     }
 
     fn has_sweep(&self) -> bool {
-        !self.state.tombstones.since_restore.is_empty() && !self.restore_window().lost.is_empty()
+        !self.state.tombstones.since_restore.is_empty()
     }
 
     /// Returns a counter that rises when a charge of the order is listed, or confirmed by an
@@ -206,16 +207,23 @@ impl Engine {
         self.restore_window().charges(order).map(|(_, it)| 1 + usize::from(it.is_imported)).sum()
     }
 
+    /// Whether an order without a payment is being probed, or has a listed charge that no probe
+    /// has ruled out.
+    pub(crate) fn may_adopt(&self, order: &Digest) -> bool {
+        let (probes, listed) = (&self.leader.probes, self.list_version(*order));
+        probes.has_order(order) || listed > 0 && !probes.swept.contains(&(*order, listed))
+    }
+
     /// Probes for late charges of orders that were reported CLOSED, as no request will do so.
     fn sweep_cancelled(&mut self, now: Now, out: &mut Outputs) {
-        let probes = &self.leader.probes;
+        if self.restore_window().lost.is_empty() {
+            return;
+        }
         let due = self.state.tombstones.since_restore.iter().filter_map(|(digest, no)| {
-            let listed = Some(self.list_version(*digest)).filter(|version| *version > 0)?;
+            (self.may_adopt(digest) && !self.leader.probes.has_order(digest)).then_some(())?;
             let merchant = self.state.tombstones.find(digest, now)?.merchant;
-            let is_done = probes.swept.contains(&(*digest, listed))
-                || probes.has_order(digest)
-                || self.state.orders.find(digest, merchant, no).is_some();
-            (!is_done).then(|| Probe::new(merchant, *digest, *no, None, now))
+            let is_known = self.state.orders.find(digest, merchant, no).is_some();
+            (!is_known).then(|| Probe::new(merchant, *digest, *no, None, now))
         });
         for probe in due.collect::<Vec<_>>() {
             self.advance_probe(probe, now, out);

@@ -108,6 +108,12 @@ fn proposals_kept_over_a_step_down_are_found() {
 
 #[test]
 #[ignore = "slow: .ci/run long"]
+fn a_closed_order_id_that_becomes_free_again_is_found() {
+    found(Flaw::Rule(Mutation::CloseExpires), &["3:"]);
+}
+
+#[test]
+#[ignore = "slow: .ci/run long"]
 fn limits_that_start_anew_after_a_failover_are_found() {
     found(Flaw::Rule(Mutation::LimitsStayUnused), &["13:"]);
 }
