@@ -18,7 +18,6 @@ pub struct Signer {
     signed: Option<Box<Signed>>,
     caller: Option<Caller>,
     checkout: Option<Box<Checkout>>,
-    blocks_order: bool,
     is_for_report: bool,
 }
 
@@ -36,7 +35,6 @@ impl Signer {
             signed: None,
             caller: None,
             checkout: None,
-            blocks_order: false,
             is_for_report: false,
         }
     }
@@ -74,14 +72,6 @@ impl Signer {
         self
     }
 
-    /// Makes a close or reversal that finds no payment block its order ID for ten minutes, even
-    /// against a pay that is signed later. Sites of version 0.4.0 and older ignore this.
-    #[must_use]
-    pub fn blocking_order(mut self) -> Self {
-        self.blocks_order = true;
-        self
-    }
-
     /// Marks queries as made for a report, so that they do not count towards the merchant's
     /// `query_per_minute`. Sites ignore this unless the gateway's entry has `front`, and so do
     /// those of version 0.8.0 and older.
@@ -105,9 +95,6 @@ impl Signer {
         }
         if let Some(checkout) = &self.checkout {
             checkout.encode(out);
-        }
-        if self.blocks_order && matches!(kind, kind::CLOSE | kind::REVERSE) {
-            put_part(out, part::BLOCK_ORDER, |_| {});
         }
         if self.is_for_report && matches!(kind, kind::QUERY | kind::QUERY_REFUND) {
             put_part(out, part::REPORT, |_| {});

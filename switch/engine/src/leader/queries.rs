@@ -114,7 +114,7 @@ impl Engine {
             (found, &query.order)
         {
             let result =
-                self.reply_already_closed(&query.digest, no, Caller::of_query(query), now, out);
+                self.reply_already_closed(&query.digest, no, Caller::first(waiter), now, out);
             return result.unwrap_or_else(|rejected| out.replies.push(rejected.reply(waiter)));
         }
         match found {

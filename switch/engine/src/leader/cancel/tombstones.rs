@@ -38,8 +38,6 @@ const STAND_IN_MS: u64 = 30 * 24 * 3_600_000;
 pub(crate) enum CancelBefore {
     None,
     OfThis,
-    #[expect(dead_code)]
-    OfEarlier,
 }
 
 /// The proposed, uncommitted tombstones of one order ID.
@@ -63,10 +61,6 @@ impl Caller {
     pub(crate) fn of_pay(pay: &PayInput<'_>) -> Self {
         let money = Some((pay.amount, pay.currency));
         Self { waiter: pay.origin.waiter, replayed: true, money }
-    }
-
-    pub(crate) fn of_query(query: &OrderInput) -> Self {
-        Self::first(query.origin.waiter)
     }
 
     /// A request that repeats no earlier one.

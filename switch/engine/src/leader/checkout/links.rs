@@ -145,12 +145,12 @@ impl Engine {
                 terms.unfit_wallets = unfit.unwrap_or_default();
                 (reply, Marker::Link(terms))
             }
-            Requester::Other(waiter) if marker.is_link() => {
-                let reply = Reply::rejection(waiter, Code::IdempotencyConflict, 0);
-                (reply, Marker::Link(self.link_terms(sequence)))
-            }
             Requester::Other(waiter) => {
-                (closed_reply(marker, Caller::later(waiter)), Marker::Closed)
+                return self.report_marker(sequence, Requester::Caller(Caller::later(waiter)), out);
+            }
+            Requester::Caller(caller) if marker.is_link() => {
+                let reply = Reply::rejection(caller.waiter, Code::IdempotencyConflict, 0);
+                (reply, Marker::Link(self.link_terms(sequence)))
             }
             Requester::Caller(caller) => (closed_reply(marker, caller), Marker::Closed),
         };

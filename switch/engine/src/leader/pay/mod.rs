@@ -19,7 +19,7 @@ pub(crate) mod retries;
 use super::{BUSY_RETRY_MS, CANNOT_WAIT, Owner, Rejected};
 use crate::capacity::FULL_RETRY_MS;
 use crate::input::{Now, PayInput};
-use crate::leader::cancel::tombstones::{Caller, CancelBefore};
+use crate::leader::cancel::tombstones::Caller;
 use crate::leader::checkout::links::Requester;
 use crate::merchant::MerchantStatus;
 use crate::order::PayFlags;
@@ -74,18 +74,19 @@ impl Engine {
         let merchant = self.merchant_of(&pay.origin)?;
         if let Some(sequence) = self.state.orders.find(&pay.digest, merchant, &pay.out_trade_no) {
             if self.state.orders[sequence].is_marker() {
-                self.report_marker(sequence, Requester::Other(pay.origin.waiter), out);
+                self.report_marker(sequence, Requester::Caller(Caller::of_pay(pay)), out);
                 return Ok(());
             }
             return Ok(self.replay_pay(sequence, pay, now, out)?);
         }
         // A cancellation may have overtaken this request, which then gets the response CLOSED.
-        let before = self.cancel_before(pay, now);
-        if before == CancelBefore::OfThis {
-            return Ok(self.reply_already_closed(
-                &pay.digest,
-                &pay.out_trade_no,
-                Caller::of_pay(pay),
+        if self.has_tombstone(&pay.digest, now) {
+            let (origin, caller) = (&pay.origin, Caller::of_pay(pay));
+            return Ok(self.close_unused_id(
+                merchant,
+                origin,
+                pay.out_trade_no,
+                caller,
                 now,
                 out,
             )?);
@@ -144,7 +145,7 @@ impl Engine {
         self.take_pay_rate(merchant, pay, now)?;
         self.count_admitted(&choice, trial, merchant, &pay.digest);
         self.site.skips.record(&pay.digest, 1, &choice, channel, now);
-        self.begin(merchant, channel, before, pay, now, out);
+        self.begin(merchant, channel, pay, now, out);
         Ok(())
     }
 
@@ -252,7 +253,6 @@ impl Engine {
         &mut self,
         merchant: u32,
         channel: u16,
-        before: CancelBefore,
         pay: &PayInput<'_>,
         now: Now,
         out: &mut Outputs,
@@ -279,7 +279,7 @@ impl Engine {
             flags: pay.flags,
             second_signature: pay.second_signature,
             hashed_refunds: self.hashes_refunds(channel),
-            after_cancel: before == CancelBefore::OfEarlier,
+            after_cancel: false,
             provider: provider.as_ref().map(|(account, client_ip)| ProviderData {
                 account,
                 client_ip: *client_ip,

@@ -158,7 +158,7 @@ fn c10_an_older_leaders_tombstone_becomes_a_marker_at_its_next_request() {
     world.close("closed");
     world.run_until_idle();
     world.advance(3_600 * SECOND);
-    assert!(!pays(&mut world, "closed", 0));
+    assert!(!pays(&mut world, "closed", 0) && !pays(&mut world, "paid", 0));
     world.assert_follower_agrees();
 }
 
@@ -193,6 +193,7 @@ fn c10_an_acknowledged_cancel_survives_any_crash() {
     {}
     let mut restored = World::with(life.config.clone());
     restored.engine = Engine::restore(life.config.clone(), &chunks).expect("whole");
+    restored.store.put(&life.engine.take_checkpoint_rows());
     restored.log = life.log[..until].to_vec();
     restored.out = Default::default();
     restored.term += 1;
