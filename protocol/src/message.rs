@@ -168,8 +168,7 @@ pub mod part {
     pub const FORCED_OUT: u8 = 35;
     /// See [`CutOff`](super::CutOff).
     pub const CUT_OFF: u8 = 36;
-    /// Empty. A signed close or reversal that finds no payment also blocks those signed later.
-    pub const BLOCK_ORDER: u8 = 37;
+    // 37 is reserved: clients up to version 0.9.0 append it to closes and reversals.
     /// See [`Unavailable`](super::Unavailable).
     pub const UNAVAILABLE: u8 = 38;
     /// See [`RouteWallets`](super::RouteWallets).

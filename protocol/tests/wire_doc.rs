@@ -92,7 +92,6 @@ fn tables_list_exactly_what_the_code_has() {
         (part::EXISTING, "EXISTING"),
         (part::FORCED_OUT, "FORCED_OUT"),
         (part::CUT_OFF, "CUT_OFF"),
-        (part::BLOCK_ORDER, "BLOCK_ORDER"),
         (part::UNAVAILABLE, "UNAVAILABLE"),
         (part::ROUTE_WALLETS, "ROUTE_WALLETS"),
         (part::PAYER_WALLET, "PAYER_WALLET"),

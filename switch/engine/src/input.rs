@@ -118,11 +118,6 @@ pub struct OrderInput {
     /// Whether [`super::Engine::admit_query`] has counted this query towards the rate limit, or it
     /// is exempt.
     pub rate_counted: bool,
-    /// As [`PayInput::signed_ms`].
-    pub signed_ms: u64,
-    /// Whether a close or reverse that precedes its payment also blocks pay requests that are
-    /// signed later. No signature covers this flag.
-    pub blocks_order: bool,
 }
 
 /// A capture request.

@@ -31,7 +31,7 @@ fn a_recorded_link_keeps_its_terms() {
     only_the_expiry_may_differ_in_a_retry(&world);
     bad_terms_create_nothing(&world);
     payment_routes_point_to_the_link(&world);
-    only_a_permanent_close_counts(&world);
+    every_kind_of_close_is_permanent(&world);
     an_operator_closes_a_link_and_its_open_try(&world);
     unrecorded_links_work_but_never_share_an_id_with_a_recorded_one(&world);
     wait_until("the expiry", || world.state("brief")["state"] != "OPEN");
@@ -129,13 +129,14 @@ fn payment_routes_point_to_the_link(world: &World) {
     }
 }
 
-fn only_a_permanent_close_counts(world: &World) {
-    let link = world.link("b", Value::Null);
-    world.call("POST", "payments", "b*1/close", &Value::Null);
-    assert_eq!(world.state("b")["state"], "OPEN");
+fn every_kind_of_close_is_permanent(world: &World) {
+    let links = ["b", "tried"].map(|id| (id, world.link(id, Value::Null)));
     world.call("POST", "checkouts", "b/close", &json!({ "time_expire": now_ms() }));
-    world.assert_cancelled("b", "CLOSED");
-    assert_eq!(world.payer(1).pay(&link, WECHAT)["state"], "cancelled");
+    world.call("POST", "payments", "tried*1/close", &Value::Null);
+    for (id, link) in links {
+        world.assert_cancelled(id, "CLOSED");
+        assert_eq!(world.payer(1).pay(&link, WECHAT)["state"], "cancelled");
+    }
 }
 
 fn an_operator_closes_a_link_and_its_open_try(world: &World) {

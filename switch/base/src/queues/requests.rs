@@ -192,8 +192,6 @@ impl Requests {
             watch: Watch::of(parts).is_some(),
             known_state: LongPoll::of(parts).map(|poll| poll.known_state),
             rate_counted: self.is_for_report(parts, cx),
-            signed_ms: signed_ms(&request.auth),
-            blocks_order: parts.find(part::BLOCK_ORDER).is_some(),
         };
         let item = match cx.waiter.kind {
             kind::CLOSE => Item::Input(Input::Close(input)),
@@ -283,8 +281,7 @@ fn has_card_in_tags(pay: &Pay<'_>) -> bool {
         && pay.tags.pairs().any(|(name, value)| has_card(name) || has_card(value))
 }
 
-/// The caller's timestamp, or 0 if it is unsigned and so not trusted. A token's timestamp is new on
-/// each retry, which would let a payment bypass its own cancellation.
+/// The caller's timestamp, or 0 if it is unsigned and so not trusted.
 fn signed_ms(auth: &Auth<'_>) -> u64 {
     if auth.key_id == 0 || auth.signature.is_empty() { 0 } else { auth.timestamp_ms }
 }

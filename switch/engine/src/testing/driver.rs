@@ -175,7 +175,7 @@ pub struct World {
     last_request: u64,
     /// How long the next requests wait for an outcome.
     pub wait_us: u64,
-    /// The signing time of the next requests, or 0 to leave them unsigned.
+    /// The signing time of the next pay requests, or 0 to leave them unsigned.
     pub signed_ms: u64,
     pub store: Store,
 }
@@ -478,8 +478,6 @@ impl World {
             watch: false,
             known_state: None,
             rate_counted: false,
-            signed_ms: self.signed_ms,
-            blocks_order: false,
         }
     }
 

@@ -63,7 +63,7 @@ request! {
 request! {
     /// Cancels the links with this `id`.
     struct CloseLinkRequest {
-        /// The latest `time_expire` of those links. They are blocked until then.
+        /// The latest `time_expire` of those links. Their `id` stays closed even after it.
         time_expire: Millis,
     }
 }

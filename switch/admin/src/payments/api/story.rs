@@ -240,7 +240,7 @@ pub struct Explain {
     #[serde(rename = "said", default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<LatestEvidence>,
     /// Set if the order was closed before its payment request arrived. Until this time (Unix
-    /// milliseconds), a request that was signed before the close gets CLOSED.
+    /// milliseconds), a payment request gets CLOSED. The year 9999 stands for "for ever".
     #[serde(rename = "shut_until_ms", default, skip_serializing_if = "Option::is_none")]
     pub closed_until_ms: Option<u64>,
     /// Free text: tags, refund reasons and operators' notes.

@@ -33,13 +33,6 @@ const RETRY_MAX_MS: u64 = 3_600_000;
 /// two weeks without a leader, or with one of an earlier version.
 const STAND_IN_MS: u64 = 30 * 24 * 3_600_000;
 
-/// Whether a pay request's order ID was cancelled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CancelBefore {
-    None,
-    OfThis,
-}
-
 /// The proposed, uncommitted tombstones of one order ID.
 pub(crate) struct ProposedTombstone {
     out_trade_no: OutTradeNo,
@@ -143,10 +136,6 @@ impl Engine {
             && !self.mutated(Mutation::CopyIsNew)
     }
 
-    pub(crate) fn cancel_before(&self, pay: &PayInput<'_>, now: Now) -> CancelBefore {
-        if self.has_tombstone(&pay.digest, now) { CancelBefore::OfThis } else { CancelBefore::None }
-    }
-
     /// Handles a cancel that finds no payment.
     pub(super) fn block_order_id(
         &mut self,
@@ -191,7 +180,7 @@ impl Engine {
             self.check_marker_space()?;
             self.take_tombstone_rate(merchant, now)?;
             let sequence = self.propose_closed(merchant, origin, id, ShortText::EMPTY, now, out);
-            self.report_marker(sequence, Requester::Caller(caller), out);
+            self.report_marker(sequence, Requester::Other(caller), out);
             return Ok(());
         };
         if !self.has_tombstone(&digest, now) {

@@ -5,7 +5,7 @@
 use super::links::{NewMarker, Requester, encode_tags, tags_of};
 use crate::input::{Now, Origin, PayInput};
 use crate::leader::CANNOT_WAIT;
-use crate::leader::cancel::tombstones::CancelBefore;
+use crate::leader::cancel::tombstones::Caller;
 use crate::leader::pay::PayError;
 use crate::order::PayFlags;
 use crate::payer::encode_fields;
@@ -60,13 +60,13 @@ impl Engine {
         if let Some(sequence) = known.filter(|it| self.state.orders[*it].is_marker()) {
             let requester = match self.repeats_link(sequence, &marker) {
                 true => Requester::Creator { waiter, replayed: true },
-                false => Requester::Other(waiter),
+                false => Requester::Other(Caller::first(waiter)),
             };
             self.report_marker(sequence, requester, out);
             return Ok(());
         }
         // The ID was cancelled in advance and reported as CLOSED, so it must not become payable.
-        if self.cancel_before(link, now) != CancelBefore::None {
+        if self.has_tombstone(&link.digest, now) {
             return Err(conflict(self.state.tombstones.find(&link.digest, now).is_some()));
         }
         let sequence = self.record_link(merchant, &link.origin, &marker, now, out)?;

@@ -28,23 +28,17 @@ const LOST_TRY_MARGIN_MIN_MS: u64 = 120_000;
 /// A request that gets its response from a committed marker.
 pub(crate) enum Requester {
     /// A LINK request whose terms match the marker's.
-    Creator {
-        waiter: Waiter,
-        replayed: bool,
-    },
+    Creator { waiter: Waiter, replayed: bool },
     /// An operator's command, by its ID.
     Staff(u64),
     /// Any other request for the marker's order ID.
-    Other(Waiter),
-    Caller(Caller),
+    Other(Caller),
 }
 
 impl Requester {
     pub(crate) fn reject_not_leader(self, out: &mut Outputs) {
         match self {
-            Self::Creator { waiter, .. }
-            | Self::Other(waiter)
-            | Self::Caller(Caller { waiter, .. }) => {
+            Self::Creator { waiter, .. } | Self::Other(Caller { waiter, .. }) => {
                 out.replies.push(Reply::rejection(waiter, Code::NotLeader, 0));
             }
             Self::Staff(ticket) => out.admin.push((ticket, Err(AdminError::NotLeader))),
@@ -116,7 +110,7 @@ impl Engine {
         };
         match order {
             OrderRef::OutTradeNo(_) => {
-                self.report_marker(sequence, Requester::Other(origin.waiter), out);
+                self.report_marker(sequence, Requester::Other(Caller::later(origin.waiter)), out);
             }
             OrderRef::TransactionId(_) => {
                 out.replies.push(Reply::rejection(origin.waiter, Code::OrderNotFound, 0));
@@ -145,14 +139,11 @@ impl Engine {
                 terms.unfit_wallets = unfit.unwrap_or_default();
                 (reply, Marker::Link(terms))
             }
-            Requester::Other(waiter) => {
-                return self.report_marker(sequence, Requester::Caller(Caller::later(waiter)), out);
-            }
-            Requester::Caller(caller) if marker.is_link() => {
+            Requester::Other(caller) if marker.is_link() => {
                 let reply = Reply::rejection(caller.waiter, Code::IdempotencyConflict, 0);
                 (reply, Marker::Link(self.link_terms(sequence)))
             }
-            Requester::Caller(caller) => (closed_reply(marker, caller), Marker::Closed),
+            Requester::Other(caller) => (closed_reply(marker, caller), Marker::Closed),
         };
         reply.body.rare.get_or_insert_default().marker = Some(part);
         out.replies.push(reply);
@@ -238,7 +229,7 @@ impl Engine {
         let OrderRef::OutTradeNo(id) = close.order else { return Err(Code::OrderNotFound.into()) };
         let sequence =
             self.propose_link_end(merchant, &close.origin, id, ShortText::EMPTY, now, out)?;
-        self.report_marker(sequence, Requester::Caller(Caller::first(close.origin.waiter)), out);
+        self.report_marker(sequence, Requester::Other(Caller::first(close.origin.waiter)), out);
         Ok(())
     }
 

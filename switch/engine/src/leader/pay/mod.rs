@@ -74,7 +74,7 @@ impl Engine {
         let merchant = self.merchant_of(&pay.origin)?;
         if let Some(sequence) = self.state.orders.find(&pay.digest, merchant, &pay.out_trade_no) {
             if self.state.orders[sequence].is_marker() {
-                self.report_marker(sequence, Requester::Caller(Caller::of_pay(pay)), out);
+                self.report_marker(sequence, Requester::Other(Caller::of_pay(pay)), out);
                 return Ok(());
             }
             return Ok(self.replay_pay(sequence, pay, now, out)?);

@@ -63,7 +63,7 @@ impl Model {
     }
 
     /// Forgets the outcomes of one order ID (a sale), except those that must still hold: moved
-    /// money and failed profit shares.
+    /// money, failed profit shares, and a close whose marker is in the backup.
     fn lose_records(&mut self, sale: usize) {
         let it = &mut self.sales[sale];
         let saved = self.follower.order_view(&mch(), &no(&it.order_id));
@@ -77,7 +77,9 @@ impl Model {
             && order.is_none_or(|it| it.state.is_final());
         it.follow_ups.retain(|id, state| *state == RefundState::Success || SHARES.contains(id));
         it.has_lost_follow_ups = it.view.as_ref().is_some_and(|it| !it.follow_ups.is_empty());
-        (it.view, it.outcome, it.blocked_ms) = (saved, None, None);
+        it.is_closed =
+            self.follower.link_closed_ms(&order_digest(&mch(), &no(&it.order_id))).is_some();
+        (it.view, it.outcome) = (saved, None);
         self.trace(format_args!("#{sale} in the backup: {:?}", self.sales[sale].view));
     }
 
@@ -106,6 +108,9 @@ impl Model {
                 self.follower.order_view(&mch(), &no(&self.sales[sale].order_id));
             if self.sales[sale].view.as_ref().is_some_and(needs_operators) {
                 self.call_operators(sale);
+            }
+            if self.sales[sale].is_closed {
+                self.plan_repeats(sale);
             }
         }
         self.connect();

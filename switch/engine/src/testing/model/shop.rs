@@ -51,8 +51,8 @@ pub(super) struct Sale {
     pub(super) outcome: Option<OrderState>,
     /// The final states that were reported for its refunds and shares.
     pub(super) follow_ups: BTreeMap<i64, RefundState>,
-    /// When the order was first reported as closed without a payment.
-    pub(super) blocked_ms: Option<u64>,
+    /// Whether the order was reported as closed without a payment.
+    pub(super) is_closed: bool,
     /// The sequence numbers of the events that the shop has received.
     pub(super) events: BTreeSet<u32>,
     /// The charges whose offers no payer has seen yet.
@@ -238,9 +238,11 @@ impl Model {
 
     /// Once an order was reported as closed, no payment may begin under its ID.
     pub(super) fn check_begin(&self, sale: usize, begin: &Begin<'_>) {
-        let is_blocked = self.sales[sale].blocked_ms.is_some();
         let is_adopted = self.follower.is_adopted(begin.sequence);
-        assert!(!is_blocked || is_adopted, "3: #{sale} begins behind its cancellation");
+        assert!(
+            !self.sales[sale].is_closed || is_adopted,
+            "3: #{sale} begins behind its cancellation"
+        );
     }
 
     pub(super) fn acknowledge_events(&mut self) {
@@ -320,7 +322,7 @@ impl Model {
                 (None, OrderState::Closed),
                 "6: #{sale} is no payment"
             );
-            it.blocked_ms.get_or_insert(self.world.now.wall_us / 1000);
+            it.is_closed = true;
             if is_adopting {
                 it.outcome = Some(OrderState::Closed);
             }

@@ -290,8 +290,8 @@ impl LinkCall {
             .ok_or_else(id_conflict)
     }
 
-    /// Returns the link's position and when it was closed. An order ID that is only temporarily
-    /// blocked counts as free, because it will become free again.
+    /// Returns the link's position and when it was closed. An order ID that has only a tombstone
+    /// counts as free, because that may expire.
     async fn locate(&self) -> Result<(Position, u64), Problem> {
         for ordinal in 1..=TRIES_MAX {
             let response = self.query(ordinal, &terms::payer_signer(None)).await?;

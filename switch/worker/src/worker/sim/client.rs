@@ -312,8 +312,6 @@ pub(super) fn item(key: usize, action: CallAction, correlation: u64, setup: &Set
         watch: false,
         known_state: None,
         rate_counted: false,
-        signed_ms: 0,
-        blocks_order: false,
     };
     let refund_no = |refund: u8| OutRefundNo::parse(refund_id(refund).as_bytes()).unwrap();
     match action {
