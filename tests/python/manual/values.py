@@ -36,7 +36,8 @@ def cases() -> Iterator[Case]:
         values = [] if "without test values" in product else table(PAGE, "Test values")
         has_offer = "offer" in result
         fields = {"method": method, "scene": scene, "payer_token": token, "client_ip": "203.0.113.7"}
-        for wallet in ("wechatpay", "alipay", "unionpay") if method == "QR_CODE" else ("",):
+        usual = "alipay" if scene == "RECURRING" else ""
+        for wallet in ("wechatpay", "alipay", "unionpay") if method == "QR_CODE" else (usual,):
             for amount, name, card, barcode, offer in [ORDINARY, *values]:
                 body = order(amount=int(amount), tags=wallet and {"wallets": wallet}, **fields)
                 cell = offer if has_offer else card if method == "CARD" else barcode
