@@ -71,7 +71,7 @@ pub fn validate_printed(mut printed: &str) -> usize {
         let value = values.next().and_then(Result::ok);
         printed = &printed[start + values.byte_offset().max(1)..];
         // `init` prints a request, too.
-        if let Some(response) = value.filter(|value| value.get("time_expire").is_none()) {
+        if let Some(response) = value.filter(|value| value.get("payer_token").is_none()) {
             assert_valid(&json!([response.to_string()]));
             count += 1;
         }
