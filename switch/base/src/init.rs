@@ -104,6 +104,12 @@ pub enum InitError {
         /// The directory.
         path: PathBuf,
     },
+    /// New keys would replace those of a site that has run.
+    #[error("{} has the keys of a site that has run; move it away first", path.display())]
+    HasRun {
+        /// The directory.
+        path: PathBuf,
+    },
     /// A file cannot be read.
     #[error("cannot read {}: {source}", path.display())]
     Read {

@@ -4,7 +4,6 @@
 //! majority, would begin a new log and accept used order IDs.
 
 use storage::disk::{Directory, Source};
-use tracing::warn;
 
 use crate::clock;
 use crate::config::Config;
@@ -41,17 +40,8 @@ pub(crate) fn has_log(config: &Config) -> Result<bool, ServeError> {
 }
 
 /// Revokes the permit to create a log. Called once the log exists, before anything is acknowledged.
-pub(super) fn revoke_permit(config: &Config) {
-    if let Some(permit) = permit(config)
-        && let Err(error) = permit.revoke()
-    {
-        // A read-only configuration is common in containers, and must not prevent the start.
-        warn!(
-            "{} cannot be emptied: {error}. Delete it now: until a day after `init`, it lets this \
-             site start on an empty volume",
-            permit.path.display()
-        );
-    }
+pub(super) fn revoke_permit(config: &Config) -> Result<(), ServeError> {
+    permit(config).map_or(Ok(()), |it| it.revoke().map_err(|error| environment(&it.path, &error)))
 }
 
 fn permit(config: &Config) -> Option<FirstStart> {

@@ -348,7 +348,7 @@ fn recover(
     let (log, recovery) = opened.map_err(|error| log_error(&error))?;
     // The history is opened only now, so that a start that the log rejects writes nothing.
     let history = store::open(opening, config, &recovering, &shared.metrics)?;
-    empty_volume::revoke_permit(config);
+    empty_volume::revoke_permit(config)?;
     damaged_checkpoints::start(log.checkpoints(), &shared.metrics)
         .map_err(|error| ServeError::Environment(format!("cannot start a thread: {error}")))?;
     shared.log_is_empty.store(recovery.frames == 0, Ordering::Release);

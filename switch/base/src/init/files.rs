@@ -34,11 +34,15 @@ pub(super) const GATEWAY_MERCHANTS_HEAD: &str = "\
 # secret: the shared secret (hmac-sha256) or the private seed (ed25519), hex.
 ";
 
-pub(super) const BOOKS: &str = r#"# Lists, totals and receipts (docs/back-office/reports.md).
+pub(super) fn books(utc_offset: &str) -> String {
+    format!(
+        r#"# Lists, totals and receipts (docs/back-office/reports.md).
 [books]
 receipt_key = "receipt.key"         # signs receipts; the same at all sites
-utc_offset = "+00:00"               # time zone of daily totals and of new merchants
-"#;
+utc_offset = "{utc_offset}"               # time zone of daily totals and of new merchants
+"#
+    )
+}
 
 /// The number of sites. Those numbered above `serving` are witnesses.
 #[derive(Clone, Copy)]
@@ -92,6 +96,7 @@ server_name = "site-{other}.site.payswitch"
     let (gateway, admin, admin_tls) =
         (ports.gateway(site), ports.admin(site), ports.admin_tls(site));
     let (channel, first_level) = (ports.channel(), Level::NEWEST.number());
+    let books = books("+00:00");
     let _ = write!(
         text,
         r#"
@@ -153,7 +158,7 @@ trust_certificate = true
 trust_caller_address = true         # apply IP allowlists to HTTP clients
 front = true                        # it delivers the merchants' stored webhooks
 
-{BOOKS}
+{books}
 [keys]
 kek = "kek.key"                     # encrypts merchants' secrets; the same at all sites
 [bootstrap]

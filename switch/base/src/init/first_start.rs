@@ -8,7 +8,7 @@
 
 use super::NewFile;
 use crate::config::{AdminView, Config, HISTORY};
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
@@ -32,10 +32,12 @@ impl FirstStart {
         NewFile::public(file_name(config), format!("{}{now_s}\n", prefix(config)))
     }
 
-    /// This site's permit, unless it is missing, used or expired.
+    /// This site's permit, unless it is missing, used or expired. A read-only file could not be
+    /// used up, so it permits nothing.
     pub fn find(config: &Config, now_s: u64) -> Option<Self> {
         let path = config.path.with_file_name(file_name(config));
-        let text = io::read_to_string(File::open(&path).ok()?.take(FILE_MAX)).ok()?;
+        let file = OpenOptions::new().read(true).write(true).open(&path).ok()?;
+        let text = io::read_to_string(file.take(FILE_MAX)).ok()?;
         let issued_s: u64 = text.strip_prefix(&prefix(config))?.trim().parse().ok()?;
         // In both directions: a rebuilt machine may start with a clock far in the past.
         (now_s.abs_diff(issued_s) < VALID_S).then_some(Self { path })
@@ -95,7 +97,7 @@ fn file_name(config: &Config) -> String {
     }
 }
 
-fn is_used(config: &Config) -> bool {
+pub(super) fn is_used(config: &Config) -> bool {
     fs::metadata(config.path.with_file_name(FILE)).is_ok_and(|meta| meta.len() == 0)
 }
 
@@ -130,5 +132,26 @@ mod tests {
         assert!(FirstStart::find(cluster.config(2), NOW_S).is_none());
         FirstStart::find(config, NOW_S).unwrap().revoke().unwrap();
         assert!(!is_valid(NOW_S));
+    }
+
+    #[test]
+    fn a_permit_that_cannot_be_used_up_is_invalid() {
+        use std::os::unix::fs::PermissionsExt;
+        let cluster = Cluster::new(1);
+        let config = cluster.config(1);
+        let permit = FirstStart::issue(config, 0);
+        let path = config.path.with_file_name(&permit.path);
+        fs::write(&path, permit.content).unwrap();
+        let set_mode = |path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode));
+        path.ancestors().skip(1).take(2).for_each(|dir| drop(set_mode(dir, 0o755)));
+        for (mode, is_valid) in [(0o666, true), (0o444, false)] {
+            set_mode(&path, mode).unwrap();
+            let find = || {
+                // Root can write every file. For other users, this fails and is not needed.
+                let _ = rustix::thread::set_thread_uid(rustix::thread::Uid::from_raw(65_534));
+                FirstStart::find(config, 0).is_some()
+            };
+            assert_eq!(std::thread::scope(|it| it.spawn(find).join().unwrap()), is_valid);
+        }
     }
 }

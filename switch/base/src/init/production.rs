@@ -91,6 +91,10 @@ pub fn init_cluster(options: &SiteOptions, cluster: &NewCluster) -> Result<Confi
     let token = (has_http && !cluster.no_token).then(random_hex::<32>).transpose()?;
     let text = site_toml(options.site, cluster_id, cluster, token.as_deref());
     let config = Config::parse(&options.dir.join(SITE), &text)?;
+    // The volume may merely be unmounted, and backups need the old keys too.
+    if first_start::is_used(&config) {
+        return Err(InitError::HasRun { path: options.dir.clone() });
+    }
     let (issuer, [ca, ca_key]) =
         certificates::create_ca(&format!("payswitch CA {cluster_id:016x}"))?;
     let mut new = SiteFiles::with_certificates(&config, &issuer, Role::Viewer)?;

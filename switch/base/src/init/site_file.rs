@@ -1,6 +1,6 @@
 //! The text of a production site's `site.toml`.
 
-use super::files::{self, BOOKS};
+use super::files;
 use super::staff::LOCAL;
 use super::{NewCluster, Ports, http};
 use crate::config::http::API_SERVER_NAME;
@@ -58,6 +58,8 @@ server_name = "site-{id}.site.payswitch"
     }
     let any = any_address(cluster);
     let first_staff = cluster.staff.toml();
+    // The wallets' bills use Beijing days.
+    let books = files::books("+08:00");
     let native = cluster.native.as_ref().map(|(name, address)| native_channel(name, address));
     let providers = cluster.providers.tables(1 + u16::from(native.is_some()));
     let channels = native.unwrap_or_default() + &providers;
@@ -93,7 +95,7 @@ filter_mib = 4096                   # memory for used order IDs; older ones are 
 [replication]
 round_trip_ms = 10                  # between the two sites farthest apart, rounded up
 {channels}
-{BOOKS}
+{books}
 [keys]
 kek = "kek.key"                     # encrypts merchants' secrets; the same at all sites
 "#
