@@ -192,7 +192,7 @@ fn read(path: &Path, problems: &mut Vec<Problem>) -> Result<Vec<MerchantSpec>, C
     let mut document = Document::parse(path, &text, Quotes::Nothing)?;
     let specs = document.list::<MerchantSpec>("merchants").unwrap_or_default();
     *problems = document.finish();
-    if specs.iter().flat_map(|spec| &spec.keys).any(|key| key.secret.is_some()) {
+    if specs.iter().flat_map(|spec| &spec.keys).flatten().any(|key| key.secret.is_some()) {
         check_private(path, &file)?;
     }
     let mut seen = std::collections::HashSet::new();
