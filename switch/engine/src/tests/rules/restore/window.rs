@@ -544,7 +544,7 @@ fn a_finish_that_is_repeated_before_its_commit_leaves_the_operators_drain() {
     let mut world = with_payment(wallet(1, &unionpay::BARCODE.contract));
     world.command(AdminCommand::DrainChannel { channel: 1, drained: true }).unwrap();
     let mut it = Restored::resumed(world);
-    it.import(1, vec![]);
+    it.import(1, vec![]).unwrap();
     for ticket in 1..=2 {
         let (operator, command) = (short("ben"), AdminCommand::FinishRestore { channel: 1 });
         it.world.feed(Input::Admin(crate::input::AdminInput { ticket, operator, command }));
