@@ -115,3 +115,16 @@ fn a_close_writes_its_marker_at_once_if_no_lost_offer_is_payable() {
         assert_eq!((it.reply_to(|world| world.close("a")), it.markers()), (CLOSED, 1));
     }
 }
+
+#[test]
+fn a_second_restore_keeps_the_tombstones_that_await_their_markers() {
+    let mut it = Restored::with_tombstone();
+    assert_eq!(it.reply_to(|world| world.close("paid")), CLOSED);
+    let mut it = Restored::resumed(it.world);
+    it.has(2, charge_no("paid", 1), Success, 100);
+    it.finish(1, vec![]);
+    it.finish(2, vec![lost(charge_no("paid", 1), false, 100)]);
+    it.wait(20);
+    assert_eq!((it.world.view("paid").state, it.moved.drain(..).count()), (OrderState::Closed, 1));
+    it.assert_stays_closed();
+}
