@@ -10,6 +10,7 @@ pub(crate) mod view;
 
 use crate::input::{Now, PayInput};
 use crate::merchant::Merchant;
+use crate::record::TombstonePut;
 use crate::settings::{Owner, Settings};
 use crate::state::Accounts;
 use crate::{Drains, Engine, Level};
@@ -79,6 +80,18 @@ impl Engine {
             return Some(Self::FOR_EVER_MS);
         }
         tombstones.find(&digest, now).map(|tombstone| tombstone.until_ms)
+    }
+
+    /// The tombstones that await their markers. A restore must repeat them after it opens its
+    /// windows, which forgets that. The log that it loses cannot have accepted a pay for these IDs.
+    pub fn awaiting_markers(&self, now_ms: u64) -> impl Iterator<Item = TombstonePut> {
+        let tombstones = &self.state.tombstones;
+        tombstones.since_restore.iter().filter_map(move |(digest, &out_trade_no)| {
+            let it = tombstones.by_digest.get(digest)?;
+            let mch_id = self.state.merchants.at(it.merchant).merchant.mch_id;
+            let put = TombstonePut { mch_id, out_trade_no, signed_ms: 0, until_ms: it.until_ms };
+            (it.signed_ms == 0 && now_ms < it.until_ms).then_some(put)
+        })
     }
 
     /// A merchant's or the shard's committed settings, or `None` if there is no such merchant.

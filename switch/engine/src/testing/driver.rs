@@ -723,11 +723,13 @@ impl World {
         let held = self.config.channels.iter().filter(|it| it.rules.held_after_restore);
         let mut records = vec![Record::Level(Level::RESTORE_WINDOWS.number(), Namespace::NONE)];
         records.extend(held.flat_map(|it| ChannelDrain::hold(it.id)).map(Record::ChannelDrain));
+        let backup = self.replay(blocks);
         let step = RestoreStep::Open {
             lost_from_ms: START_WALL / 1000,
-            has_sequential_refunds: !self.replay(blocks).level().survives_restores(),
+            has_sequential_refunds: !backup.level().survives_restores(),
         };
         records.push(Record::Restore(RestoreRecord { operator, channel, step }));
+        records.extend(backup.awaiting_markers(self.now.wall_us / 1000).map(Record::Tombstone));
         records.push(Record::FirstId(first_id(self.now.wall_us / 1000).expect("after RESTORABLE")));
         self.log.truncate(blocks);
         for record in records {

@@ -8,7 +8,7 @@ use protocol::id::ShortText;
 use crate::cli::{Exit, Failure};
 use crate::config::Config;
 use crate::engine::config::ChannelConfig;
-use crate::engine::record::{ChannelDrain, Record, SITES_END, SiteDrain};
+use crate::engine::record::{ChannelDrain, Record, SITES_END, SiteDrain, TombstonePut};
 use crate::engine::{Engine, Level, Namespace, RECOVERY, RestoreRecord, RestoreStep, first_id};
 use crate::replica::{self, Append};
 
@@ -20,6 +20,8 @@ pub(crate) struct NewIds {
     first: u64,
     /// Each shard's format level.
     levels: Vec<Level>,
+    /// Each shard's tombstones that await their markers.
+    tombstones: Vec<Vec<TombstonePut>>,
     held: Vec<ChannelConfig>,
     /// Below level 11: the channels whose hold replaces an operator's drain.
     replaced_drains: Vec<u16>,
@@ -93,6 +95,10 @@ impl NewIds {
             windows: config.channels.len() as u16,
             simulated: simulated.map(|channel| channel.id).collect(),
             namespace: engines.clone().next().map_or(Namespace::NONE, Engine::namespace),
+            tombstones: engines
+                .clone()
+                .map(|it| it.awaiting_markers(at_us / 1000).collect())
+                .collect(),
             levels: engines.map(|engine| engine.level()).collect(),
             held,
             new_cluster: None,
@@ -189,6 +195,7 @@ impl NewIds {
             .into_iter()
             .chain(drains)
             .chain(steps.map(Record::Restore))
+            .chain(self.tombstones[usize::from(shard)].iter().copied().map(Record::Tombstone))
             .chain([Record::FirstId(self.first)])
             .map(|record| {
                 let mut block = Vec::new();
@@ -205,6 +212,6 @@ pub(super) fn is_of_recovery(record: &Record<'_>) -> bool {
         Record::Restore(it) => it.operator.as_str() == RECOVERY,
         // A record without changes ends a joint configuration, and has no time.
         Record::Members(it) => it.forced || it.changes.is_empty(),
-        _ => matches!(record, Record::Level(..) | Record::FirstId(_)),
+        _ => matches!(record, Record::Level(..) | Record::FirstId(_) | Record::Tombstone(_)),
     }
 }
