@@ -208,6 +208,18 @@ pub(super) fn random() -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use super::{Signer, frame, kind};
+
+    #[test]
+    fn only_closes_and_reversals_end_with_the_reserved_part() {
+        for (kind, has_part) in [(kind::CLOSE, true), (kind::REVERSE, true), (kind::QUERY, false)] {
+            let mut out = Vec::new();
+            Signer::certificate().frame((kind, 1), &mut out, |_| {});
+            let parts: &[u8] = if has_part { &[37, 0, 0] } else { &[] };
+            assert_eq!(&out[frame::HEADER_LEN..], parts);
+        }
+    }
+
     #[test]
     fn nonces_differ_within_and_across_batches() {
         let nonces: std::collections::HashSet<_> = (0..200).map(|_| super::random()).collect();
