@@ -168,7 +168,7 @@ pub mod part {
     pub const FORCED_OUT: u8 = 35;
     /// See [`CutOff`](super::CutOff).
     pub const CUT_OFF: u8 = 36;
-    // 37 is reserved: clients up to version 0.9.0 append it to closes and reversals.
+    // 37 is reserved: closes and reversals carry it for leaders up to version 0.9.0.
     /// See [`Unavailable`](super::Unavailable).
     pub const UNAVAILABLE: u8 = 38;
     /// See [`RouteWallets`](super::RouteWallets).

@@ -96,6 +96,10 @@ impl Signer {
         if let Some(checkout) = &self.checkout {
             checkout.encode(out);
         }
+        // Without this part, a leader of version 0.9.0 charges a pay that is signed after its close.
+        if matches!(kind, kind::CLOSE | kind::REVERSE) {
+            put_part(out, 37, |_| {});
+        }
         if self.is_for_report && matches!(kind, kind::QUERY | kind::QUERY_REFUND) {
             put_part(out, part::REPORT, |_| {});
         }
