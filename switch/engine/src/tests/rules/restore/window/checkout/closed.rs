@@ -128,3 +128,15 @@ fn a_second_restore_keeps_the_tombstones_that_await_their_markers() {
     assert_eq!((it.world.view("paid").state, it.moved.drain(..).count()), (OrderState::Closed, 1));
     it.assert_stays_closed();
 }
+
+#[test]
+fn a_lost_offer_is_refunded_although_its_account_was_lost_too() {
+    let mut it =
+        Restored::resumed(World::with(config(vec![wallet(1, &wechatpay::ORDER.contract)])));
+    assert_eq!((it.reply_to(|world| world.close("a")), it.markers()), (CLOSED, 0));
+    it.world.put_account(Some(mch()), "1900000109/19").unwrap();
+    it.has(1, charge_no("a", 1), Success, 100);
+    it.finish(1, vec![lost(charge_no("a", 1), false, 100)]);
+    it.wait(20);
+    assert_eq!((it.world.view("a").state, it.moved.len()), (OrderState::Closed, 1));
+}
