@@ -174,7 +174,7 @@ impl Engine {
             || self.leader.tombstones.contains_key(&digest)
         {
             return self.reply_already_closed(&digest, &id, caller, now, out);
-        } else if self.has_payable_lost_offers(merchant, now) {
+        } else if self.has_payable_lost_offers(now) {
             now_ms + STAND_IN_MS
         } else {
             self.check_marker_space()?;

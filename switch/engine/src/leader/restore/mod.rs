@@ -137,11 +137,10 @@ impl Engine {
             && now.wall_us / 1000 < self.lost_orders_end_ms() + self.lost_try_ms()
     }
 
-    /// Whether a payer may still pay an offer of this merchant that no provider knows yet.
-    pub(super) fn has_payable_lost_offers(&self, merchant: u32, now: Now) -> bool {
-        let mut channels = self.config.channels.iter().filter(|it| it.rules.offers);
-        self.is_within_lost_offers(now)
-            && channels.any(|it| self.possible_accounts(merchant, it.id).next().is_some())
+    /// Whether a payer may still pay an offer that no provider knows yet. It can be any merchant's,
+    /// because the assignment of an account may be lost too.
+    pub(super) fn has_payable_lost_offers(&self, now: Now) -> bool {
+        self.is_within_lost_offers(now) && self.config.channels.iter().any(|it| it.rules.offers)
     }
 
     /// Whether every charge of the lost log is in the list by now.
