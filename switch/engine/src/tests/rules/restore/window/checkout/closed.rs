@@ -140,3 +140,19 @@ fn a_lost_offer_is_refunded_although_its_account_was_lost_too() {
     it.wait(20);
     assert_eq!((it.world.view("a").state, it.moved.len()), (OrderState::Closed, 1));
 }
+
+#[test]
+fn a_close_writes_its_marker_at_once_if_no_tombstone_fits() {
+    let mut it = Restored::wallets();
+    let until_ms = (it.world.now.wall_us + 30 * DAY) / 1000;
+    for nth in 0..16_384 {
+        let out_trade_no = no(&format!("n{nth}"));
+        let put = TombstonePut { mch_id: mch(), out_trade_no, signed_ms: 0, until_ms };
+        let mut block = Vec::new();
+        Record::Tombstone(put).append(it.world.now.wall_us, &mut block);
+        it.world.log.push(block);
+    }
+    it.world.crash_at(it.world.log.len());
+    assert_eq!((it.reply_to(|world| world.reverse("a")), it.markers()), (CLOSED, 1));
+    assert_eq!((it.reply_to(|world| world.pay("a", 100)), it.moved), (CLOSED, vec![]));
+}
