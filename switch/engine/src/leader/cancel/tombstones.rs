@@ -27,7 +27,7 @@ const PER_MERCHANT_MAX: u32 = 16_384;
 /// The lowest rate limit on closing unused IDs. A merchant whose limits are 0 may still have a pay request
 /// in transit, and must be able to cancel it.
 const PER_MINUTE_MIN: u32 = 60;
-/// The longest retry delay when no tombstone fits. A marker may be possible before one expires.
+/// The longest retry delay when no tombstone fits. The level may rise before one expires.
 const RETRY_MAX_MS: u64 = 3_600_000;
 /// The life of a tombstone that awaits its marker. It is renewed when half is left, so it outlasts
 /// two weeks without a leader, or with one of an earlier version.
@@ -165,6 +165,10 @@ impl Engine {
         out: &mut Outputs,
     ) -> Result<(), Rejected> {
         let (digest, now_ms) = (order_digest(&origin.mch_id, &id), now.wall_us / 1000);
+        let space = match self.has_tombstone(&digest, now) {
+            true => Ok(()),
+            false => self.state.tombstones.check_space(merchant, now),
+        };
         let until_ms = if !self.state.level.records_links() || self.mutated(Mutation::CloseExpires)
         {
             let end_ms = now_ms + self.config.tombstone_us / 1000;
@@ -174,7 +178,7 @@ impl Engine {
             || self.leader.tombstones.contains_key(&digest)
         {
             return self.reply_already_closed(&digest, &id, caller, now, out);
-        } else if self.has_payable_lost_offers(now) {
+        } else if self.has_payable_lost_offers(now) && space.is_ok() {
             now_ms + STAND_IN_MS
         } else {
             self.check_marker_space()?;
@@ -183,9 +187,7 @@ impl Engine {
             self.report_marker(sequence, Requester::Other(caller), out);
             return Ok(());
         };
-        if !self.has_tombstone(&digest, now) {
-            self.state.tombstones.check_space(merchant, now)?;
-        }
+        space?;
         self.take_tombstone_rate(merchant, now)?;
         self.propose_tombstone(origin, id, until_ms, now, out);
         self.reply_already_closed(&digest, &id, caller, now, out)
