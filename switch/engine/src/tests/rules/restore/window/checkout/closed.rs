@@ -156,3 +156,18 @@ fn a_close_writes_its_marker_at_once_if_no_tombstone_fits() {
     assert_eq!((it.reply_to(|world| world.reverse("a")), it.markers()), (CLOSED, 1));
     assert_eq!((it.reply_to(|world| world.pay("a", 100)), it.moved), (CLOSED, vec![]));
 }
+
+#[test]
+fn no_marker_hides_a_listed_try_of_a_closed_link() {
+    let mut it = wallets_at(Level::NEWEST, 100);
+    assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
+    it.has(2, charge_no("a*1", 1), Success, 100);
+    it.finish(1, vec![]);
+    it.finish(2, vec![lost(charge_no("a*1", 1), false, 100)]);
+    it.wait_days(40);
+    assert_eq!(it.markers(), 0);
+    first_try(&mut it, "a", CheckoutRole::Link);
+    it.wait(20);
+    assert_eq!((it.world.view("a*1").state, it.moved.len()), (OrderState::Closed, 1));
+    assert_eq!(it.markers(), 1);
+}
