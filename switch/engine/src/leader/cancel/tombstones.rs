@@ -220,7 +220,10 @@ impl Engine {
             let merchant = tombstones.by_digest.get(digest)?.merchant;
             let is_busy = self.leader.tombstones.contains_key(digest)
                 || self.state.orders.find(digest, merchant, id).is_some();
-            let is_unpaid = is_over && !self.is_full() && !self.may_adopt(digest);
+            let is_unpaid = is_over
+                && !self.is_full()
+                && !self.may_adopt(digest)
+                && !self.may_adopt_try(merchant, id);
             let is_due = is_unpaid || !tombstones.is_fresh(digest, now);
             (is_due && !is_busy).then_some((merchant, *id, is_unpaid))
         });

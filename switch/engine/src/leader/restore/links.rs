@@ -68,6 +68,12 @@ impl Engine {
         (first..=b'9').filter_map(id).map(|id| order_digest(mch_id, &id)).collect()
     }
 
+    /// Whether a try of this link may still be adopted. A listed one in the history counts too.
+    pub(crate) fn may_adopt_try(&self, merchant: u32, link: &OutTradeNo) -> bool {
+        let tries = self.tries_from(merchant, link.as_bytes(), b'1');
+        tries.iter().any(|it| self.may_adopt(it) && self.view_by_digest(it).is_none())
+    }
+
     /// Returns the verdict on a request for an order that no provider knows. If the ID belongs to a
     /// lost payment link, a cancellation gets a conflict, as it did before the restore. Responding
     /// CLOSED would be wrong if one of the link's tries is paid.
