@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 
 use protocol::code::{Code, OrderState};
-use protocol::message::{Event, OrderReply, Pay, Subscribe, kind};
+use protocol::message::{Event, OrderReply, Pay, Subscribe, WebhookMerchants, kind};
 use tests::gateway::{Gateway, merchant, pay, signed_pay};
 use tests::{Deployment, Process, done, wait_until};
 
@@ -260,4 +260,38 @@ fn a_subscriber_takes_no_event_of_a_webhook_in_a_file() {
 
     let _server = start_server("");
     wait_until("the entry is gone", || first_event() == "reserved");
+}
+
+/// The merchants whose events the site reserves for `[[webhooks]]` entries.
+fn reserved(deployment: &Deployment) -> String {
+    std::fs::read_to_string(deployment.file("data/site-1/webhook-merchants")).unwrap_or_default()
+}
+
+#[test]
+fn a_site_takes_its_own_webhooks_from_its_configuration() {
+    let (deployment, shop) = (Deployment::init(1), Shop::open());
+    // The site's own server never connects, so it announces nothing.
+    deployment.set("sites[0].gateway", &*deployment.local(9));
+    deployment.add(&crate::webhooks::signed(&shop.table("shop", "M000001")));
+    let switch = deployment.serve();
+    wait_until("the events are reserved", || reserved(&deployment) == "http site M000001\n");
+
+    assert!(switch.stop().success());
+    let file = deployment.read("site-1.toml");
+    deployment.write("site-1.toml", file.split_once("\n[http]").unwrap().0);
+    let _switch = deployment.serve();
+    wait_until("the events are released", || reserved(&deployment).is_empty());
+}
+
+#[test]
+fn only_an_http_api_server_reserves_events() {
+    let deployment = Deployment::init(1);
+    let _switch = deployment.serve();
+    run(async {
+        let (mut gateway, mut frame) = (Gateway::open(&deployment).await, Vec::new());
+        WebhookMerchants { is_all: true, ..WebhookMerchants::default() }.encode_pings(&mut frame);
+        gateway.write(&frame).await;
+        gateway.read().await.unwrap();
+    });
+    assert_eq!(reserved(&deployment), "");
 }

@@ -3,6 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use rustix::process::geteuid;
 use serde_json::json;
@@ -68,5 +69,30 @@ fn the_sites_user_can_read_what_root_has_restored() {
     restore(&deployment);
     for path in tree(deployment.file("new/data")).into_iter().chain([deployment.file("new")]) {
         assert_eq!(fs::metadata(&path).unwrap().gid(), USER, "{}", path.display());
+    }
+}
+
+/// Gives the deployment to another user, who must still own all data of site 1 after `work`.
+pub fn assert_root_owns_no_data_after(deployment: &Deployment, work: impl FnOnce()) {
+    done(
+        &Command::new("chown")
+            .args(["-R", "54321:54321"])
+            .arg(deployment.file(""))
+            .output()
+            .unwrap(),
+    );
+    work();
+    for path in tree(deployment.file("data/site-1")) {
+        assert_eq!(fs::metadata(&path).unwrap().uid(), 54_321, "{}", path.display());
+    }
+}
+
+#[test]
+#[ignore = "needs root: .ci/run tests"]
+fn a_history_copy_and_a_recovery_write_the_sites_files_as_its_user_when_run_as_root() {
+    let deployment = Deployment::init(1);
+    pay_and_back_up(&deployment);
+    for line in ["history copy spare", "recover --restored --hold"] {
+        assert_root_owns_no_data_after(&deployment, || drop(done(&deployment.run(line))));
     }
 }

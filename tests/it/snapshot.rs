@@ -285,6 +285,23 @@ fn a_damaged_archive_is_named_and_repaired_from_another_site() {
     assert!(begun() >= before);
 }
 
+#[test]
+#[ignore = "needs root: .ci/run tests"]
+fn a_repair_writes_its_archive_as_the_sites_user_when_run_as_root() {
+    let (mut cluster, _channel) = sites(3, 3).serve();
+    load_until_compacted(&cluster, &[1, 2]);
+    for site in 1..=3 {
+        cluster.kill(site);
+    }
+    let deployment = &cluster.deployment;
+    let archive = deployment.file(&format!("data/site-1/worker-0/{:016x}.wal.zst", 1));
+    std::fs::remove_file(archive).unwrap();
+    crate::file_modes::assert_root_owns_no_data_after(deployment, || {
+        let repaired = done(&deployment.run("log repair data/site-1 --from data/site-2"));
+        assert!(repaired.contains("blocks recovered"), "{repaired}");
+    });
+}
+
 mod long {
     use super::*;
     use crate::reach::{control, local, wire};

@@ -164,9 +164,43 @@ fn an_entry_changes_only_the_fields_that_it_states() {
     let amounts = Amounts { second_signature_from: Some(0), ..Amounts::default() };
     let limits = vec![LimitsChange { amounts, ..LimitsChange::default() }];
     let given = Given { status: true, keys: true, gateways: true, addresses: true, limits };
-    submit(&mut world, merge(Vec::new(), given));
+    submit(&mut world, merge(keys(3), given));
     let limits = Limits { second_signature_from: 0, ..strict.limits };
-    assert_eq!(committed(&mut world), Merchant { limits, ..merchant() });
+    assert_eq!(committed(&mut world), Merchant { keys: keys(3), limits, ..merchant() });
+}
+
+/// The command of version 0.9.0 states an empty list if its file has no keys.
+#[test]
+fn only_a_replacement_removes_the_last_key() {
+    let mut world = World::new();
+    let no_keys = || merge(Vec::new(), Given { keys: true, ..Given::default() });
+    run_as(&mut world, "anna", no_keys()).expect("it has no key to lose");
+    run_as(&mut world, "anna", new_keys(1)).expect("its first key");
+    let rejection = run_as(&mut world, "anna", no_keys()).expect_err("its last key");
+    assert!(rejection.contains("--replace"), "{rejection}");
+    assert_eq!(committed(&mut world).keys, keys(1));
+    submit(
+        &mut world,
+        AdminCommand::PutMerchant { merchant: merchant(), existing: IfExists::Replaced },
+    );
+    assert!(committed(&mut world).keys.is_empty());
+}
+
+#[test]
+fn a_stated_limit_applies_at_once_despite_a_temporary_one() {
+    for level in [Level::FIRST, Level::NEWEST] {
+        let mut world = World::at_level(level, config(vec![channel(1)]), None);
+        world.put_merchant(merchant());
+        let (now_ms, hour_ms) = (START_WALL / 1000, 3_600_000);
+        let ban = LimitsChange { refund_per_minute: Some(0), ..LimitsChange::default() };
+        let raise = LimitsChange { refund_per_minute: Some(503), burst: Some(7), ..ban };
+        submit(&mut world, limit(raise, now_ms + hour_ms));
+        submit(&mut world, merge(Vec::new(), Given { limits: vec![ban], ..Given::default() }));
+        let after = committed(&mut world);
+        let permanent = Limits { refund_per_minute: 0, ..limits() };
+        assert_eq!(after.limits, permanent);
+        assert_eq!(*after.limits_at(now_ms), Limits { burst: 7, ..permanent });
+    }
 }
 
 #[test]

@@ -39,6 +39,10 @@ fn a_channel_is_not_finished_while_a_lost_offer_can_be_paid() {
     assert_eq!(world.outcome("GET", "lost", ""), "PAID");
     early.iter().for_each(|it| assert_fails(it, 3, "lost offers at channel 2 can be paid until"));
     world.start_at(90);
+    // The list's period ends in the future, but it lacks what was paid since its import.
+    let stale = world.run("admin restore finish 2 --offer-minutes 60");
+    assert_fails(&stale, 3, "Import a list that reaches");
+    world.admin("restore import 2 lost.csv");
     world.admin("restore finish 2 --offer-minutes 60");
 }
 
