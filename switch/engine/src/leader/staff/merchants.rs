@@ -86,7 +86,17 @@ impl Engine {
         let mut temporary = Vec::new();
         if let (Some(known), IfExists::Merged(given)) = (known, existing) {
             put.merchant = given.merge(known, &put.merchant);
-            temporary = temporary_changes(known, now_ms);
+            // The command of version 0.9.0 sends an empty list if its file has no keys.
+            if put.merchant.keys.is_empty() && !known.keys.is_empty() {
+                return Err(RejectKind::Invalid
+                    .because("removing a merchant's last signing key needs --replace"));
+            }
+            // A stated limit applies at once, so it overrides a temporary value of its field.
+            let changed = given
+                .limits
+                .iter()
+                .try_fold(known.clone(), |it, change| it.with_limits(change, 0, now_ms))?;
+            temporary = temporary_changes(&changed, now_ms);
             // Nothing may be rejected once the first record is proposed.
             check_limits(&put.merchant.limits)?;
             temporary.iter().try_fold(put.merchant.clone(), |it, (change, until_ms)| {
