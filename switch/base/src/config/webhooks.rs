@@ -7,6 +7,7 @@ use crate::engine::merchant::AddressRange;
 use crate::secret::{Secret, check_private};
 use data_encoding::BASE64;
 use hyper::Uri;
+use protocol::message::WebhookMerchants;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _};
 use std::fmt;
@@ -73,6 +74,18 @@ pub(super) fn networks<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Address
 }
 
 impl WebhookSection {
+    /// The merchants that any of a server's webhooks serves.
+    pub fn served(all: &[Self], is_standalone: bool) -> WebhookMerchants {
+        let mut served = WebhookMerchants { is_standalone, ..WebhookMerchants::default() };
+        for webhook in all {
+            match &webhook.merchants {
+                Merchants::All => served.is_all = true,
+                Merchants::Listed(ids) => served.listed.extend(ids),
+            }
+        }
+        served
+    }
+
     /// The keys that sign each event.
     pub fn secrets(&self) -> impl Iterator<Item = &WebhookSecret> {
         std::iter::once(&self.secret).chain(&self.old_secret)

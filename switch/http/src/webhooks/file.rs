@@ -45,14 +45,8 @@ impl Targets {
         let read = |it: &WebhookSection| {
             Webhook::read(&WebhookSection { requests_max: budget.for_file(it), ..it.clone() })
         };
-        let is_standalone = HttpConfig::is_standalone(&config.path);
-        let mut served = WebhookMerchants { is_standalone, ..WebhookMerchants::default() };
-        for webhook in &config.webhooks {
-            match &webhook.merchants {
-                Merchants::All => served.is_all = true,
-                Merchants::Listed(ids) => served.listed.extend(ids),
-            }
-        }
+        let served =
+            WebhookSection::served(&config.webhooks, HttpConfig::is_standalone(&config.path));
         Ok(Self(config.webhooks.iter().map(read).collect::<Result<_, _>>()?, served))
     }
 
