@@ -89,13 +89,18 @@ pub(super) fn run<W: Write>(
         RestoreCommand::Bills(args) => bills::run(client, &args)?,
         RestoreCommand::Import { channel, file } => {
             let invalid = |why| Failure::new(Exit::Usage, format!("{}: {why}", file.display()));
-            let list =
+            let mut list =
                 File::open(&file).map_err(Box::from).and_then(list::read).map_err(invalid)?;
             print_err(format_args!("{}: {}", file.display(), list.summary()));
             if list.is_empty() {
                 print_err(format_args!(
                     "Before `restore finish`, check at the provider that no rows are missing."
                 ));
+            }
+            let plan: RestorePlan = client.get("/v1/restore/plan")?;
+            if plan.channels.iter().any(|it| it.channel == channel && it.offers) {
+                // No list can show the offers that are paid after its import.
+                list.end_at(now_ms().max(plan.since_ms));
             }
             list.import(client, channel)?
         }
@@ -120,7 +125,8 @@ fn finish(client: &Client, channel: u16, offers: &Offers) -> Result<Done, Failur
     let plan: RestorePlan = client.get("/v1/restore/plan")?;
     let end_ms = offers.end_ms(&plan);
     let own = plan.channels.iter().find(|it| it.channel == channel && it.offers);
-    // A period can end in the future. The site itself rejects a list that ends before the restore.
+    // Other programs can import a period that ends in the future. The site itself rejects a list
+    // that ends before the restore.
     let listed_ms = own.map(|it| it.covered_ms.min(now_ms().max(plan.since_ms)));
     if listed_ms.is_some_and(|ms| (plan.since_ms..end_ms).contains(&ms)) {
         let why = format!(

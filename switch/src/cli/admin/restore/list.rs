@@ -51,6 +51,13 @@ impl List {
         self.rows.is_empty()
     }
 
+    /// Ends the periods at this time. That of an account with a `/` stays, because it may replace
+    /// the queries of a closed account. Its signer needs a period too.
+    pub(super) fn end_at(&mut self, end_ms: u64) {
+        let whole = self.periods.iter_mut().filter(|it| !it.account.contains('/'));
+        whole.for_each(|it| it.to_ms = it.to_ms.min(end_ms));
+    }
+
     /// Imports nothing unless every row is valid.
     pub(super) fn import(&self, client: &Client, channel: u16) -> Result<Done, Failure> {
         let batch_max = match self.problems(client, channel) {
