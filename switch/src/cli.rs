@@ -27,13 +27,14 @@ use crate::config::ConfigError;
 use crate::config::http::HttpConfig;
 use crate::http::{self, HttpError};
 use crate::messages;
+use crate::secret::User;
 use crate::signals::Signals;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustix::fs::Mode;
 use rustix::process::umask;
 use std::ffi::OsString;
 use std::fmt;
-use std::io::Write as _;
+use std::io::{BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -196,7 +197,7 @@ impl Command {
 impl Cli {
     fn run(
         self,
-        out: &mut impl std::io::Write,
+        out: &mut (impl std::io::Write + Send),
         serve: impl FnOnce(&Path) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let config = || config_file(self.config, std::env::var_os(CONFIG_VARIABLE));
@@ -223,7 +224,7 @@ impl Cli {
                 }
                 match restored {
                     true => recover::restored(out, &config),
-                    false => recover::run(out, &mut std::io::stdin().lock(), &config),
+                    false => recover::run(out, &mut BufReader::new(std::io::stdin()), &config),
                 }
             }
             Command::Log(command) => log::run(out, command),
@@ -232,6 +233,14 @@ impl Cli {
                 .map_err(|error| Failure::new(Exit::Environment, error)),
         }
     }
+}
+
+/// Runs `work` as the owner of a site's data, who could not open files that root has created.
+fn as_owner(dir: &Path, work: impl FnOnce() -> Result<(), Failure> + Send) -> Result<(), Failure> {
+    let Some(user) = User::owner_of(dir) else { return work() };
+    user.run(work).map_err(|error| {
+        Failure::new(Exit::Environment, format!("cannot switch to user {}: {error}", user.name))
+    })?
 }
 
 /// The environment variable that names the configuration if `--config` is absent.

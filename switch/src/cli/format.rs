@@ -5,18 +5,13 @@ use std::path::Path;
 
 use storage::{Log, Notify};
 
-use super::{Exit, Failure, print};
+use super::{Exit, Failure, as_owner, print};
 use crate::config::{Config, HISTORY};
-use crate::secret::User;
 use crate::serve::empty_volume;
 
 pub(super) fn run(out: &mut impl Write, path: &Path) -> Result<(), Failure> {
     let config = Config::load(path)?;
-    // The site's user could not open files that root has created.
-    match User::owner_of(&config.data_dir) {
-        Some(user) => user.run(|| create_log(&config)).map_err(environment)??,
-        None => create_log(&config)?,
-    }
+    as_owner(&config.data_dir, || create_log(&config))?;
     let (site, dir) = (config.site, config.data_dir.display());
     print(out, format_args!("created an empty log for site {site} in {dir}\n"))
 }

@@ -8,7 +8,7 @@ use self::namespaces::Namespaces;
 use self::start::StartCheck;
 use super::print;
 use super::print_err;
-use super::{Exit, Failure};
+use super::{Exit, Failure, as_owner};
 use crate::engine::Namespace;
 use crate::engine::record::Records;
 use crate::hex;
@@ -68,12 +68,12 @@ impl From<VerifyError> for Failure {
 }
 
 /// Runs one log command.
-pub(super) fn run(out: &mut impl Write, command: LogCommand) -> Result<(), Failure> {
+pub(super) fn run(out: &mut (impl Write + Send), command: LogCommand) -> Result<(), Failure> {
     match command {
         LogCommand::Verify { dir } => logs(&dir)?.iter().try_for_each(|log| verify(out, log)),
-        LogCommand::Repair { dir, from } => {
+        LogCommand::Repair { dir, from } => as_owner(&dir, || {
             logs(&dir)?.iter().zip(logs(&from)?).try_for_each(|(log, from)| repair(out, log, &from))
-        }
+        }),
         LogCommand::Dump { dir, shard, from, frames } => {
             let filter = Filter { shard, from, frames };
             logs(&dir)?.iter().try_for_each(|log| dump(out, log, &filter))

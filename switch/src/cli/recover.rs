@@ -9,7 +9,7 @@
 mod ids;
 mod survivor;
 
-use super::{Exit, Failure, finish, print};
+use super::{Exit, Failure, as_owner, finish, print};
 use crate::config::Config;
 use crate::engine::record::Records;
 use crate::inspect::offline::{self, ReadLogError};
@@ -62,25 +62,33 @@ pub(super) fn confirm_hold() -> Result<(), Failure> {
 
 /// Runs `--force-quorum`; the confirmation comes from `input`.
 pub(super) fn run(
-    out: &mut impl Write,
-    input: &mut impl BufRead,
+    out: &mut (impl Write + Send),
+    input: &mut (impl BufRead + Send),
     config: &Path,
 ) -> Result<(), Failure> {
     let config = Config::load(config)?;
-    let (log, read, replayed) = open(out, &config)?;
-    let history = survivor::open_history(&config, &replayed)?;
-    print_shards(out, &config, &read.shards)?;
+    as_owner(&config.data_dir, || force_quorum(out, input, &config))
+}
+
+fn force_quorum(
+    out: &mut impl Write,
+    input: &mut impl BufRead,
+    config: &Config,
+) -> Result<(), Failure> {
+    let (log, read, replayed) = open(out, config)?;
+    let history = survivor::open_history(config, &replayed)?;
+    print_shards(out, config, &read.shards)?;
     print(out, format_args!("{}\n\n", log_end(&read.newest_us)))?;
     let has_others = |it: &&Recovering| !it.members().is_only_member(config.site.into());
     let forced = read.shards.iter().filter(has_others).count();
     // Each shard has its own leader, so one may lag behind the others.
     let end_us = read.newest_us.values().copied().min().unwrap_or_default();
-    let ids = NewIds::new(now_us(), end_us / 1000, &config, replayed.engines())?;
+    let ids = NewIds::new(now_us(), end_us / 1000, config, replayed.engines())?;
     let ids = ids.removing_sites(forced > 0);
     let frames = force(read.shards, &ids)?;
     print(out, format_args!("{}", ids.warning()))?;
-    confirm(out, input, &config, "the members were not changed")?;
-    survivor::trim_history(history, &config, &replayed)?;
+    confirm(out, input, config, "the members were not changed")?;
+    survivor::trim_history(history, config, &replayed)?;
     log.finish(&frames)?;
     let cleared = crate::serve::forced_out::clear(&config.data_dir);
     cleared.map_err(|error| Failure::new(Exit::Environment, error))?;
@@ -89,20 +97,24 @@ pub(super) fn run(
         format_args!(
             "{forced} of {} shards forced; any others needed no change\n{}",
             config.shards,
-            next_steps(&config)
+            next_steps(config)
         ),
     )
 }
 
 /// Runs `--restored`.
-pub(super) fn restored(out: &mut impl Write, config: &Path) -> Result<(), Failure> {
+pub(super) fn restored(out: &mut (impl Write + Send), config: &Path) -> Result<(), Failure> {
     let config = Config::load(config)?;
-    let (log, read, replayed) = open(out, &config)?;
+    as_owner(&config.data_dir, || continue_restored(out, &config))
+}
+
+fn continue_restored(out: &mut impl Write, config: &Config) -> Result<(), Failure> {
+    let (log, read, replayed) = open(out, config)?;
     let end_us = read.newest_us.values().copied().max().unwrap_or_default();
-    let ids = NewIds::new(now_us(), end_us / 1000, &config, replayed.engines())?;
+    let ids = NewIds::new(now_us(), end_us / 1000, config, replayed.engines())?;
     let frames = ids.frames(read.shards)?;
-    let history = survivor::open_history(&config, &replayed)?;
-    survivor::trim_history(history, &config, &replayed)?;
+    let history = survivor::open_history(config, &replayed)?;
+    survivor::trim_history(history, config, &replayed)?;
     log.finish(&frames)?;
     let end = jiff::Timestamp::from_second((end_us / 1_000_000) as i64).unwrap_or_default();
     print(

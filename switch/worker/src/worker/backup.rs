@@ -25,6 +25,7 @@ use super::rows::{Gap, RowWriter};
 use crate::config::{Config, HISTORY};
 use crate::engine::{ApplyError, CheckpointProgress, Engine, Now, Outputs, digest_of};
 use crate::replica::Base;
+use crate::secret::User;
 
 /// The file that names the segment with which the next copy begins.
 const NEXT_SEGMENT: &str = "next-segment";
@@ -131,7 +132,9 @@ pub fn copy_history(
     let payments = updated?;
     verify_checkpoints(&mut own)?;
     fs::write(dir.join(NEXT_SEGMENT), next_segment.to_string())?;
-    log.keep_archives_from(next_segment).map_err(CheckpointError::from)?;
+    // The site reads this file, and could not if root created it.
+    let owner = User::owner_of(&log_dir).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
+    owner.run(|| log.keep_archives_from(next_segment))?.map_err(CheckpointError::from)?;
     Ok(payments)
 }
 
