@@ -16,7 +16,7 @@ use crate::inspect::offline::{self, ReadLogError};
 use crate::replica::{Append, Base, Recovering, ReplicaConfig, Timing, preference, sites};
 use crate::worker;
 pub(super) use ids::NewIds;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, IsTerminal, Read, Write};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -84,7 +84,7 @@ fn force_quorum(
     // Each shard has its own leader, so one may lag behind the others.
     let end_us = read.newest_us.values().copied().min().unwrap_or_default();
     let ids = NewIds::new(now_us(), end_us / 1000, config, replayed.engines())?;
-    let ids = ids.removing_sites(forced > 0);
+    let ids = ids.removing_sites(forced > 0).except(&read.occupied);
     let frames = force(read.shards, &ids)?;
     print(out, format_args!("{}", ids.warning()))?;
     confirm(out, input, config, "the members were not changed")?;
@@ -112,6 +112,7 @@ fn continue_restored(out: &mut impl Write, config: &Config) -> Result<(), Failur
     let (log, read, replayed) = open(out, config)?;
     let end_us = read.newest_us.values().copied().max().unwrap_or_default();
     let ids = NewIds::new(now_us(), end_us / 1000, config, replayed.engines())?;
+    let ids = ids.except(&read.occupied);
     let frames = ids.frames(read.shards)?;
     let history = survivor::open_history(config, &replayed)?;
     survivor::trim_history(history, config, &replayed)?;
@@ -171,7 +172,7 @@ impl Writer<LockedLog> {
         config: &Config,
     ) -> Result<(Writer<Log>, LogReplay), Failure> {
         let shards = initial_shards(out, config, self.log.checkpoints())?;
-        let mut read = LogReplay { shards, newest_us: BTreeMap::new() };
+        let mut read = LogReplay { shards, newest_us: BTreeMap::new(), occupied: BTreeSet::new() };
         let (log, _) = self.log.open_checked(&mut read)?;
         Ok((Writer { log, notify: self.notify }, read))
     }
@@ -264,6 +265,8 @@ struct LogReplay {
     shards: Vec<Recovering>,
     /// The timestamp of each shard's newest block, Unix microseconds.
     newest_us: BTreeMap<u16, u64>,
+    /// The order IDs that have a marker or an adopted payment, even in an uncommitted block.
+    occupied: BTreeSet<[u8; 16]>,
 }
 
 impl Replay for LogReplay {
@@ -275,6 +278,10 @@ impl Replay for LogReplay {
         {
             let newest_us = self.newest_us.entry(frame.shard).or_default();
             *newest_us = first.at_us.max(*newest_us);
+        }
+        if let (FrameKind::Block, Ok(records)) = (frame.kind, Records::new(frame.payload)) {
+            let records = records.map_while(Result::ok);
+            self.occupied.extend(records.filter_map(|it| ids::occupied_id(&it.record)));
         }
         apply_frame(&mut self.shards, &frame).map_err(ReplayError::new)
     }

@@ -3,11 +3,14 @@
 //! lost request (docs/internals/state-machine.md, C18 and C23).
 
 use bytes::Bytes;
+use protocol::channel::order_digest;
 use protocol::id::ShortText;
+use std::collections::BTreeSet;
 
 use crate::cli::{Exit, Failure};
 use crate::config::Config;
 use crate::engine::config::ChannelConfig;
+use crate::engine::order::PayFlags;
 use crate::engine::record::{ChannelDrain, Record, SITES_END, SiteDrain, TombstonePut};
 use crate::engine::{Engine, Level, Namespace, RECOVERY, RestoreRecord, RestoreStep, first_id};
 use crate::replica::{self, Append};
@@ -112,6 +115,16 @@ impl NewIds {
         Self { removes_sites, ..self }
     }
 
+    /// Omits the tombstones of these order IDs. The engines have not applied the log's last blocks,
+    /// which a recovery commits, and an occupied ID must not get a marker.
+    #[must_use]
+    pub(super) fn except(mut self, occupied: &BTreeSet<[u8; 16]>) -> Self {
+        for shard in &mut self.tombstones {
+            shard.retain(|it| !occupied.contains(&order_digest(&it.mch_id, &it.out_trade_no)));
+        }
+        self
+    }
+
     /// As [`Self::new`], for `payswitch restore`.
     pub(crate) fn for_new_cluster<'e>(
         at_us: u64,
@@ -203,6 +216,12 @@ impl NewIds {
                 block.into()
             })
     }
+}
+
+/// The digest of the order ID that a record occupies, if it can do so despite a tombstone.
+pub(super) fn occupied_id(record: &Record<'_>) -> Option<[u8; 16]> {
+    let Record::Begin(begin) = record else { return None };
+    (begin.is_marker() || begin.flags.has(PayFlags::ADOPTED)).then_some(begin.digest)
 }
 
 /// Whether an earlier recovery may have written the record, so that its time is not the log's end.
