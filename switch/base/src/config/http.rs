@@ -271,6 +271,11 @@ impl HttpConfig {
         table.is_some_and(|table| table.contains_key("http") && !table.contains_key("site"))
     }
 
+    /// Whether this came from `http.toml`. Only a site's file may name `gateway_cert`.
+    pub fn has_own_file(&self) -> bool {
+        self.http.gateway_cert.is_none()
+    }
+
     /// Reads and validates `http.toml`.
     ///
     /// # Errors
@@ -332,7 +337,7 @@ impl HttpConfig {
         if super::changes::is_pipe(&self.path) {
             return Ok(self.clone());
         }
-        if self.http.gateway_cert.is_none() {
+        if self.has_own_file() {
             return Self::load(&self.path);
         }
         Config::load(&self.path)?.api_server().ok_or_else(|| {

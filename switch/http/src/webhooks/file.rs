@@ -45,8 +45,7 @@ impl Targets {
         let read = |it: &WebhookSection| {
             Webhook::read(&WebhookSection { requests_max: budget.for_file(it), ..it.clone() })
         };
-        let served =
-            WebhookSection::served(&config.webhooks, HttpConfig::is_standalone(&config.path));
+        let served = WebhookSection::served(&config.webhooks, config.has_own_file());
         Ok(Self(config.webhooks.iter().map(read).collect::<Result<_, _>>()?, served))
     }
 
