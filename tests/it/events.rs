@@ -212,10 +212,16 @@ fn a_subscriber_takes_no_event_of_a_webhook_in_a_file() {
     let (deployment, shop) = (Deployment::init(2), Shop::open());
     deployment.set("engine.event_retry_ms", 200);
     let (_channel, switch) = (deployment.channel(&[]), deployment.serve());
-    let (plain, path) = (deployment.read("http.toml"), deployment.file("own.toml"));
+    let plain = format!(
+        "[http]\nlisten = '{}'\n\
+         [gateway]\ncert = 'certs/http.pem'\nkey = 'certs/http.key'\nca = 'certs/ca.pem'\n\
+         [[sites]]\nid = 1\naddress = '{}'\nserver_name = 'site-1.site.payswitch'\n",
+        deployment.local(9),
+        deployment.local(0)
+    );
+    let path = deployment.file("own.toml");
     let start_server = |webhooks: &str| {
         deployment.write("own.toml", &format!("{plain}{webhooks}"));
-        deployment.settings("own.toml").set("http.listen", &*deployment.local(9));
         let mut command = std::process::Command::new(tests::binaries().join("payswitch"));
         command.args(["http", "--config"]).arg(&path);
         Process::start("payswitch http", command, &path.with_extension("out"))

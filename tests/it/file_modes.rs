@@ -23,7 +23,7 @@ fn tree(path: PathBuf) -> Vec<PathBuf> {
 fn pay_and_back_up(deployment: &Deployment) {
     let (_channel, site) = (deployment.channel(&[]), deployment.serve());
     let caller = Caller::new(deployment);
-    caller.pay("M000001/a", json!({}));
+    caller.pay("M000001/a", json!({ "method": "WALLET", "scene": "APP", "payer_token": "tok_1" }));
     caller.ends("M000001/a", "PAID");
     deployment.wait_booked(1, deployment.now_ms());
     done(&deployment.run("backup backups"));

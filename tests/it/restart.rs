@@ -101,5 +101,5 @@ fn a_payment_that_follows_its_own_reversal_charges_nobody_even_after_kill_9() {
         assert_eq!(response.transaction_id, None);
     }
     let new = send_one(&deployment, &signed_pay(&m, &pay(&m, "late-1", 900), 3));
-    assert_eq!((new.code, new.state), (Code::Ok, OrderState::Paid));
+    assert_eq!((new.code, new.state), (Code::Ok, OrderState::Closed), "signed after the reversal");
 }

@@ -86,7 +86,7 @@ fn a_code_that_nobody_could_pay_is_not_created() {
     done(&create(OTHER));
     let code = world.api("POST", &path, &json!({ "request_id": "1" }));
     world.admin(&format!("merchant suspend {SHOP} --note leak"));
-    world.admin(&format!("merchant code reset {SHOP} {} --grace 0s", code["id"].as_str().unwrap()));
+    world.admin(&format!("merchant code reset {SHOP} {} --grace 1m", code["id"].as_str().unwrap()));
 }
 
 #[test]
@@ -233,7 +233,9 @@ fn others_are_kept_out(world: &World, api: &Api) {
 fn a_standalone_server_finds_the_leader_and_retries_survive_its_crash() {
     let mut cluster = Cluster::init(3, 1);
     cluster.deployment.set("admin.checkout_url", "http://127.0.0.1:1");
+    let wallet = cluster.deployment.wallet_for_codes();
     cluster.start();
+    cluster.admin(1, &["account", SHOP, "alipay", &wallet.account(0)]);
     let _server = cluster.deployment.api_server();
     let printed = cluster.admin(1, &["merchant", "token", "create", SHOP]);
     let caller = Caller::at(&cluster.deployment.http_address(), printed.lines().last().unwrap());

@@ -54,6 +54,12 @@ impl World {
         self.deployment.run(&format!("admin keys put wechatpay {} {fields}", self.own_account()))
     }
 
+    /// The secret is stored, although the test that follows each edit fails.
+    pub(super) fn put_wrong_secret(&self) {
+        let output = self.put_keys("app_secret=wrong.secret");
+        assert_fails(&output, 1, "WeChat rejects the AppSecret, errcode 40125");
+    }
+
     /// Creates a collection code, which no server has cached. Returns the output and its URL.
     pub(super) fn new_code(&self, merchant: &str) -> (String, String) {
         let line = format!("merchant code create {merchant} --amount 1800");
@@ -137,7 +143,7 @@ fn an_accounts_own_secret_identifies_its_payers_and_never_appears() {
 
     let mut printed = vec![tests::wait_for("level 13", || {
         let output = world.put_keys(&format!("app_secret=wrong.secret {file}"));
-        output.status.success().then(|| text(&output))
+        Some(text(&output)).filter(|it| it.contains("this version is in use"))
     })];
     only_a_stored_file_is_served(&world, &path);
     let (_, failed) = world.sign_in(&mut in_wechat(&world, 3), SHOP, APPID);
@@ -182,7 +188,7 @@ fn try_tests_the_secret_with_which_the_accounts_payers_sign_in() {
     world.deployment.write(file, &checkouts);
     assert!(done(&run(&partner)).contains(passed));
 
-    done(&world.put_keys("app_secret=wrong.secret"));
+    world.put_wrong_secret();
     shows(&own, &format!("failed     AppSecret: {APPID}: {rejected}"));
     done(&world.put_keys("app_secret=own.secret"));
     shows(&own, passed);
@@ -202,10 +208,10 @@ fn no_edit_moves_a_secret_to_another_appid() {
     world.admin("level raise");
     tests::wait_until("level 14", || world.put_keys(&mini_program).status.success());
     world.assert_offers(&mut in_wechat(&world, 1), SHOP, APPID);
-    for secret in ["wrong.secret", "own.secret"] {
-        done(&world.put_keys(&format!("app_secret={secret}")));
-        assert_eq!(pair(), APPID);
-    }
+    world.put_wrong_secret();
+    assert_eq!(pair(), APPID);
+    done(&world.put_keys("app_secret=own.secret"));
+    assert_eq!(pair(), APPID);
 
     // The manual's command, for an account that has used the checkout's appid.
     let platform = world.wallets[0].keys().text("appid");
@@ -255,6 +261,7 @@ fn a_rejected_secret_is_reported_until_a_payer_signs_in_or_it_changes() {
     world = world.edit_wechat(&own, &reset);
     world.send_bad_code(3, SHOP);
     world.deployment.wait_alarm(ALARM, true);
+    // This is the secret after the reset.
     done(&world.put_keys("app_secret=wrong.secret"));
     world.deployment.wait_alarm(ALARM, false);
     world.deployment.assert_hides(&[SECRET, WRONG_SECRET], &[world.site.printed()]);

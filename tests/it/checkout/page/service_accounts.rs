@@ -71,7 +71,7 @@ fn the_form_keeps_shows_and_deletes_a_secrets_pair() {
 #[ignore = "needs Chromium: .ci/run tests"]
 fn the_console_shows_a_rejected_secret_also_in_the_accounts_test() {
     let world = World::with_own_appid(|it| it);
-    tests::done(&world.put_keys("app_secret=wrong.secret"));
+    world.put_wrong_secret();
     assert_eq!(world.send_bad_code(1, SHOP), 403);
     let mut it = Fixture::of(world);
     it.browser.log_in(&it.world.deployment.login_link("admin"));
