@@ -44,7 +44,7 @@ impl PutMode {
         match self {
             Self { keep: true, .. } => IfExists::Kept,
             Self { replace: true, .. } => IfExists::Replaced,
-            _ => IfExists::Merged(spec.given()),
+            _ => IfExists::Merged(Box::new(spec.given())),
         }
     }
 }

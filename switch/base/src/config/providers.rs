@@ -68,7 +68,7 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
             return Err(format!("unknown variant `{kind}`, expected one of `native`{kinds}"));
         }
         return first_set(&ADAPTER_KEYS)
-            .or_else(|| first_set(&["refund_plan_ms", "proxy", "account_set", "sandbox"]))
+            .or_else(|| first_set(&["refund_plan_ms", "proxy", "account_set"]))
             .map_or(Ok(()), |key| Err(format!("{key}: not allowed for kind {kind:?}")));
     }
     let has_choice =

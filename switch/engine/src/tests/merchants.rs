@@ -32,7 +32,7 @@ fn keys(byte: u8) -> Vec<MerchantKey> {
 /// A put whose other fields are all at their defaults.
 fn merge(keys: Vec<MerchantKey>, given: Given) -> AdminCommand {
     let merchant = Merchant { keys, limits: Limits::default(), ..merchant() };
-    AdminCommand::PutMerchant { merchant, existing: IfExists::Merged(given) }
+    AdminCommand::PutMerchant { merchant, existing: IfExists::Merged(Box::new(given)) }
 }
 
 fn new_keys(byte: u8) -> AdminCommand {
@@ -339,7 +339,7 @@ fn a_merchant_whose_creation_is_lost_is_not_reported_as_kept() {
 fn a_merchant_that_is_being_created_does_not_lose_its_limits() {
     let mut world = World::new();
     let new = put(&mut world, "new", 1, IfExists::Replaced);
-    put(&mut world, "new", 2, IfExists::Merged(Given::default()));
+    put(&mut world, "new", 2, IfExists::Merged(Box::default()));
     world.run_until_idle();
     assert_eq!(world.engine.merchant(&new).expect("created").limits.single_max, 1);
 }

@@ -21,7 +21,7 @@ pub enum IfExists {
     /// The entry is replaced: omitted fields return to their defaults, and temporary limits end.
     Replaced,
     /// Only these fields change.
-    Merged(Given),
+    Merged(Box<Given>),
 }
 
 /// A merchant's entry as it will be after a record that this leader has proposed.
