@@ -49,8 +49,9 @@ fn new_files_are_closed_to_other_users_but_not_to_the_group() {
     assert_eq!(mode(&existing), 0o755);
     let all = ["data/site-1", "backups", "new/data"].map(|it| tree(deployment.file(it))).concat();
     for path in all.iter().filter(|it| !before.contains(it)) {
-        let is_secret = path.ends_with("endpoint.key");
-        let expected = if is_secret { 0 } else { group };
+        // The history's library creates `current` as a private temporary file.
+        let is_private = path.ends_with("endpoint.key") || path.ends_with("current");
+        let expected = if is_private { 0 } else { group };
         assert_eq!(mode(path) & 0o047, expected, "{}", path.display());
     }
     assert!(all.iter().any(|it| it.ends_with("books")));

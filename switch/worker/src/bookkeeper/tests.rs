@@ -654,7 +654,7 @@ fn a_backfill_restores_no_part_of_a_deleted_day_when_more_days_are_kept() {
 #[test]
 fn replacing_an_unfinished_day_duplicates_no_record() {
     let (cluster, mut tried) = (Cluster::new(1), 0);
-    for seed in 0..3 {
+    for seed in 0..5 {
         let (blocks, _) = seeded_log(seed);
         let records = replayed(&cluster, &blocks).1;
         let day = records.iter().map(BookRecord::day).min().unwrap();
