@@ -475,10 +475,10 @@ fn bills_are_fetched_for_days_with_attempts(world: &mut World) {
         let report = done(&world.run("reconcile", &["--service", "alipay"]));
         SELLERS.map(|it| report.contains(&format!("account {it},")))
     };
+    world.deployment.assign(MERCHANTS[0], &world.wallets[WECHAT]);
     world.move_to(36 * HOUR_MS);
     assert_eq!(fetched(world), [true; 2]);
     // This day's only order fails over from the second seller to WeChat Pay.
-    world.deployment.assign(MERCHANTS[0], &world.wallets[WECHAT]);
     world.replan(ALIPAY, &format!("--revoked={}", TOKENS[1]));
     world.put("M000001/elsewhere", "QR_CODE", "WEB");
     world.caller.ends("M000001/elsewhere", "PAID");

@@ -301,7 +301,7 @@ fn two_operators_change_an_account(desk: &mut Desk, [_, second]: &[Tab; 2]) {
     desk.page.fill("account", "1900000109");
     desk.page.click("Review");
     desk.confirm("Propose", "Nothing has changed yet.");
-    desk.page.shows(ACCOUNTS, "None yet. Proposed by admin:");
+    desk.page.shows(ACCOUNTS, "Proposed by admin: WeChat Pay changes from no account of its own");
     assert!(!desk.page.text(ACCOUNTS).contains("Approve"));
     desk.page.switch_to(second);
     desk.visit(SHOP);

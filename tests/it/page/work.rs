@@ -155,6 +155,7 @@ fn a_drained_channel_is_skipped(desk: &mut Desk) {
     let name = config["channels"][0]["name"].as_str().unwrap();
     desk.visit("routes");
     desk.page.fill("mch", "M000001");
+    desk.page.choose("method", "WALLET");
     desk.page.click("Preview route");
     desk.page.shows("#way", &format!("it would go to {name}."));
     for (verb, effect, route) in [

@@ -79,7 +79,9 @@ fn the_console_shows_a_rejected_secret_also_in_the_accounts_test() {
     it.browser.shows("main", "AppSecret rejected");
     it.save_screenshot("secret-rejected");
     it.browser.click("Test: WeChat Pay");
-    it.browser.confirm("Test", "AppSecret, errcode 40125");
+    it.browser.click("Test");
+    it.browser.shows("dialog", "Failed wechat-order AppSecret:");
+    it.browser.shows("dialog", "errcode 40125");
     it.assert_no_errors();
 }
 
