@@ -98,10 +98,10 @@ fn merchants_are_put_by_the_thousand_and_suspended_one_by_one() {
     );
     let put = ["merchant", "put", &entries(&cluster, ids(), &key)];
     assert_eq!(cluster.admin(1, &put), "3000 merchants created\n");
-    assert_eq!(cluster.admin(2, &put), "3000 merchants replaced\n");
+    assert_eq!(cluster.admin(2, &put), "3000 merchants updated\n");
     // It also works just after a site has died: its shards get another leader.
     cluster.kill(3);
-    assert_eq!(cluster.admin(1, &put), "3000 merchants replaced\n");
+    assert_eq!(cluster.admin(1, &put), "3000 merchants updated\n");
     cluster.bring_up(3);
     for id in ["bulk-0", "bulk-1", "bulk-2999"] {
         assert!(cluster.admin(3, &["merchant", "show", id]).contains("1 (ed25519)"));

@@ -235,6 +235,10 @@ pub(super) fn reversal(
     reply: &OrderReply,
     parts: Parts<'_>,
 ) -> Result<Response, Problem> {
+    if reply.code == Code::OrderPaid {
+        let why = "the provider has declined the refund that reverses it";
+        return payment(mch_id, out_trade_no, reply, parts).map_err(|it| it.because(why));
+    }
     let is_returned = reply.refunded > 0 && reply.refunding == 0;
     if (reply.code, reply.state) != (Code::Ok, OrderState::Paid) || is_returned {
         return cancellation(mch_id, out_trade_no, reply, parts);

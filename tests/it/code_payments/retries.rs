@@ -80,5 +80,6 @@ fn a_reversal_whose_refund_is_declined_reports_the_order_as_paid() {
         .json();
         assert_eq!(problem["code"], "ORDER_PAID", "{problem}");
         assert_eq!(problem["payment"]["refunded"], 0);
+        assert!(problem["detail"].as_str().unwrap().contains("declined"), "{problem}");
     }
 }

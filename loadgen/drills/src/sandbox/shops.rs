@@ -145,12 +145,11 @@ impl Shops {
         })
     }
 
-    /// Returns the `curl` command for a QR order. Its expiry is fixed, so it can be retried.
+    /// Returns the `curl` command for a QR order.
     pub(super) fn curl_to_pay(&self, merchant: &str) -> String {
-        let expires_ms = (now_s() / DAY_S + 3) * DAY_S * 1_000;
         format!(
             "{} -X PUT \\\n    -d '{{\"amount\":1250,\"currency\":\"CNY\",\"method\":\"QR_CODE\",\
-             \"scene\":\"WEB\",\"time_expire\":{expires_ms},\"notify\":true}}'",
+             \"scene\":\"WEB\",\"notify\":true}}'",
             self.curl(merchant)
         )
     }

@@ -264,7 +264,7 @@ fn an_entry_names_gateways_that_exist() {
     let rejection = run_as(&mut world, "anna", put(entry)).expect_err("no such gateway");
     assert!(rejection.contains("gw-9"), "{rejection}");
     let entry = Merchant { gateways: vec![short("gw-1")], ..merchant() };
-    assert_eq!(run_as(&mut world, "anna", put(entry)), Ok("merchant shop replaced".into()));
+    assert_eq!(run_as(&mut world, "anna", put(entry)), Ok("merchant shop updated".into()));
 }
 
 #[test]

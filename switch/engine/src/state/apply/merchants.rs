@@ -162,7 +162,7 @@ impl Engine {
         let outcome = match before {
             None => "created",
             Some(before) if before.suspended.is_some() => "replaced; it stays suspended",
-            Some(_) => "replaced",
+            Some(_) => "updated",
         };
         if before.is_some_and(|before| before.gateways != put.merchant.gateways) {
             self.rescan_events();
