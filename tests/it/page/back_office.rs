@@ -135,6 +135,9 @@ fn two_operators_record_an_external_refund(desk: &mut Desk, operators: &[Tab; 2]
     desk.page.shows("[aria-label=Refunds]", "External refund of 30.00 CNY");
     desk.has_no_markup();
     desk.visit("merchant?mch=M000001");
+    // The merchant's webhook has turned these events on.
+    desk.page.click("Stop sending");
+    desk.confirm("Stop sending", "are off");
     desk.page.click("Start sending");
     desk.confirm("Start sending", "are on");
     desk.page.shows("main", "Stop sending");
