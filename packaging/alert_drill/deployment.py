@@ -55,6 +55,7 @@ class Deployment(Processes):
         self.loadgen = programs / "loadgen"
         self.base = free_ports()
         self.sites = range(0)
+        self.cell = 0
         self.environment: list[str] = []
 
     def close(self) -> None:
@@ -64,11 +65,11 @@ class Deployment(Processes):
     def port(self, kind: int, site: int = 1) -> int:
         return self.base + (site - 1) * SITE_STEP + kind
 
-    def init(self, sites: int = 1, *, cell: int = 0, **settings: str) -> None:
+    def init(self, sites: int = 1, **settings: str) -> None:
         """Writes the files. `settings` are lines for the tables that they are named by."""
         self.sites = range(1, sites + 1)
-        options = [f"--sites={sites}", "--merchants=40", f"--port-base={self.base}", f"--cell={cell}"]
-        self.run(self.payswitch, "init", "--dir=.", *options)
+        options = [f"--sites={sites}", "--merchants=40", f"--port-base={self.base}"]
+        self.run(self.payswitch, "init", "--dir=.", f"--cell={self.cell}", *options)
         self.configure("log", "segment_mib = 8\nreserve_mib = 8")
         # A busy machine shall cause no elections.
         self.configure("replication", "round_trip_ms = 60")
@@ -86,8 +87,8 @@ class Deployment(Processes):
             raise Failure(f"{file} has no {pattern}")
         path.write_text(text)
 
-    def up(self, sites: int = 1, *, cell: int = 0, **settings: str) -> None:
-        self.init(sites, cell=cell, **settings)
+    def up(self, sites: int = 1, **settings: str) -> None:
+        self.init(sites, **settings)
         self.start_all()
 
     def start_all(self) -> None:

@@ -361,7 +361,8 @@ def certificate_of_an_account_is_damaged(it: Deployment) -> Steps:
 
 @causes("TraceOverlap")
 def a_cell_has_no_trace_range(it: Deployment) -> Steps:
-    it.up(cell=1)
+    it.cell = 1
+    it.up()
     yield
     host = address(it.port(UNUSED))
     it.run(str(it.loadgen), "channel", "--config=cards.toml", "--init=iso8583", f"--listen={host}")
