@@ -53,7 +53,6 @@ public final class Main {
             .currency("CNY")
             .method(PayRequest.MethodEnum.WALLET)
             .scene(PayRequest.SceneEnum.APP)
-            .timeExpire(System.currentTimeMillis() + 3_600_000)
             .payerToken("tok_1")
             .tags(Map.of("store", order))
             .notify(new PayRequestNotify(true));
@@ -64,7 +63,7 @@ public final class Main {
     print("pay", paid.getState(), paid.getAmount(), paid.getFinishedAt() > 1L << 40, id);
 
     try {
-      api.pay(MERCHANT, order, request.timeExpire(request.getTimeExpire() + 1), null, null);
+      api.pay(MERCHANT, order, request.amount(request.getAmount() + 1), null, null);
     } catch (payments.ApiException error) {
       Problem problem = Problem.fromJson(error.getResponseBody());
       Payment existing = problem.getExisting();

@@ -36,7 +36,7 @@ func main() {
 }
 
 func pay(ctx context.Context, client *payments.APIClient, order string) {
-	request := payments.NewPayRequest(1250, "CNY", "WALLET", "APP", time.Now().Add(time.Hour).UnixMilli())
+	request := payments.NewPayRequest(1250, "CNY", "WALLET", "APP")
 	request.SetPayerToken("tok_1")
 	request.SetTags(map[string]string{"store": order})
 	request.SetNotify(payments.BoolAsPayRequestNotify(payments.PtrBool(true)))
@@ -45,7 +45,7 @@ func pay(ctx context.Context, client *payments.APIClient, order string) {
 	must(paid, err)
 	fmt.Println("pay", paid.State, paid.Amount, paid.GetFinishedAt() > 1<<40, response.Header.Get("X-Request-Id"))
 
-	request.TimeExpire++
+	request.Amount++
 	_, _, err = client.PaymentsAPI.Pay(ctx, merchant, order).PayRequest(*request).Execute()
 	problem := err.(*payments.GenericOpenAPIError).Model().(payments.Problem)
 	var existing payments.Payment = problem.GetExisting()
