@@ -17,6 +17,9 @@ pub enum Mistake {
     /// This message does not depend on the payment's currency.
     #[error("[{0}] needs 49 = \"{{currency}}\" for the channel's currencies")]
     NoCurrency(&'static str),
+    /// Field 49 of this currency's purchases has another one's code.
+    #[error("a purchase in {0} would be charged in another currency")]
+    OtherCurrency(String),
     /// The refund's processing code, after padding, is a purchase's.
     #[error("[refund]: field 3 is sent as {0}, and would charge the card; write all its digits")]
     RefundCharges(String),
@@ -26,7 +29,7 @@ impl Mistake {
     pub(super) fn blocks(&self, call: &Call<'_>) -> bool {
         match self {
             // Earlier purchases must be reversed and refunded as they were charged.
-            Self::CurrencyNumber(currency, ..) => {
+            Self::CurrencyNumber(currency, ..) | Self::OtherCurrency(currency) => {
                 call.purpose == Purpose::Charge && call.currency == currency
             }
             // The host may derive the currency from the terminal ID.
@@ -45,6 +48,9 @@ impl Acquirer {
         }
         for (name, call) in self.samples() {
             all.extend(self.lacks_currency(&call).then_some(Mistake::NoCurrency(name)));
+            if call.purpose == Purpose::Charge {
+                all.extend(self.misnamed_currencies(call).cloned().map(Mistake::OtherCurrency));
+            }
             all.extend(self.charging_code(&call).map(Mistake::RefundCharges));
         }
         all.sort();
@@ -59,11 +65,16 @@ impl Acquirer {
             let field = self.layout(call).and_then(|(_, it)| it.field_of(Value::Currency));
             return is_needed && field.and_then(|it| self.sent_field(call, it)).is_none();
         }
-        self.currencies.iter().any(|(currency, number)| {
-            let mut call = *call;
+        self.misnamed_currencies(*call).next().is_some()
+    }
+
+    /// The currencies for which this message has something else in field 49.
+    fn misnamed_currencies<'a>(&'a self, call: Call<'a>) -> impl Iterator<Item = &'a String> {
+        self.currencies.iter().filter_map(move |(currency, number)| {
+            let mut call = call;
             call.currency = currency;
-            self.sent_field(&call, 49)
-                .is_some_and(|it| it.parse() != Ok(*number) && it != *currency)
+            let sent = self.sent_field(&call, 49)?;
+            (sent.parse() != Ok(*number) && sent != *currency).then_some(currency)
         })
     }
 

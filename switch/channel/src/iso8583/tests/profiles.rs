@@ -91,7 +91,7 @@ fn a_mistake_is_reported_and_blocks_only_messages_that_are_certainly_wrong() {
         ("200000", "20", euro, Some("sent as 000020"), Some(FollowUp)),
         ("{currency}", "", both, Some("[purchase] needs 49"), None),
         ("{currency}", "978", both, Some("[purchase] needs 49"), None),
-        ("{currency}", "840", euro, Some("[purchase] needs 49"), None),
+        ("{currency}", "840", euro, Some("[purchase] needs 49"), Some(Charge)),
         ("{currency}", "", euro, None, None),
         ("49 =", "62 =", both, None, None),
         ("000000", "0", both, None, None),
