@@ -96,7 +96,9 @@ fn a_production_site_creates_its_log_only_at_the_first_start() {
     }
     assert!(fs::read_to_string(root.join("1/site.toml")).unwrap().contains("\"+08:00\""));
     let kek = fs::read(root.join("1/kek.key")).unwrap();
-    let forced = command(&format!("{first} --force")).output().unwrap();
-    assert!(tests::text(&forced).contains("a site that has run"), "{}", tests::text(&forced));
+    let force = || command(&format!("{first} --force")).output().unwrap();
+    assert!(tests::text(&force()).contains("a site that may have run"));
+    fs::remove_file(root.join("1/first-start")).unwrap();
+    assert!(tests::text(&force()).contains("a site that may have run"));
     assert_eq!(fs::read(root.join("1/kek.key")).unwrap(), kek);
 }

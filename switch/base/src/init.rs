@@ -105,7 +105,7 @@ pub enum InitError {
         path: PathBuf,
     },
     /// New keys would replace those of a site that has run.
-    #[error("{} has the keys of a site that has run; move it away first", path.display())]
+    #[error("{} has the keys of a site that may have run; move it away first", path.display())]
     HasRun {
         /// The directory.
         path: PathBuf,

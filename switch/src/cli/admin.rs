@@ -117,7 +117,7 @@ enum AdminCommand {
     /// Choose which changes need a second operator's approval.
     #[command(subcommand)]
     Policy(policy::PolicyCommand),
-    /// Drain, undrain, release or rename channels.
+    /// Drain, undrain or rename channels.
     #[command(subcommand)]
     Channel(ChannelCommand),
     /// Show the routing rules, the channels' health, and their recent traffic.

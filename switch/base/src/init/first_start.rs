@@ -97,7 +97,7 @@ fn file_name(config: &Config) -> String {
     }
 }
 
-pub(super) fn is_used(config: &Config) -> bool {
+fn is_used(config: &Config) -> bool {
     fs::metadata(config.path.with_file_name(FILE)).is_ok_and(|meta| meta.len() == 0)
 }
 

@@ -92,7 +92,8 @@ pub fn init_cluster(options: &SiteOptions, cluster: &NewCluster) -> Result<Confi
     let text = site_toml(options.site, cluster_id, cluster, token.as_deref());
     let config = Config::parse(&options.dir.join(SITE), &text)?;
     // The volume may merely be unmounted, and backups need the old keys too.
-    if first_start::is_used(&config) {
+    let has_permit = options.dir.join(first_start::FILE).metadata().is_ok_and(|it| it.len() > 0);
+    if options.dir.join(KEK).exists() && !has_permit {
         return Err(InitError::HasRun { path: options.dir.clone() });
     }
     let (issuer, [ca, ca_key]) =

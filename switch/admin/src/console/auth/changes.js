@@ -117,7 +117,7 @@ const SENTENCES = {
     : rich("Requested a refund of {payment}", { payment: payment_of(record) })}
     ${aside([ORIGINS[record.origin], record.currency && money(record.amount, record.currency), record.out_refund_no].filter(Boolean).join(" · "))}`,
   merchant: record => (record.settings ? html`${rich("Created merchant {merchant}", { merchant: merchant_link(record.mch_id) })}${settings(record)}`
-    : html`${rich("Added or replaced merchant {merchant}", { merchant: merchant_link(record.mch_id) })} ${state(record.status.toLowerCase())}`),
+    : html`${rich("Added or updated merchant {merchant}", { merchant: merchant_link(record.mch_id) })} ${state(record.status.toLowerCase())}`),
   settings: record => (record.settings?.[0]?.kind === "provider_keys" ? provider_keys(record.settings) : html`${settings_title(record)}${settings(record)}`),
   suspended: ({ mch_id }) => rich("Suspended merchant {merchant}", { merchant: merchant_link(mch_id) }),
   resumed: ({ mch_id }) => rich("Resumed merchant {merchant}", { merchant: merchant_link(mch_id) }),

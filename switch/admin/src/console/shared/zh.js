@@ -218,7 +218,7 @@ export const TEXTS = {
   "Disabled": "已停用",
   "Requested a refund of {payment}": "对 {payment} 发起退款",
   "Created merchant {merchant}": "新建了商户 {merchant}",
-  "Added or replaced merchant {merchant}": "新增或替换了商户 {merchant}",
+  "Added or updated merchant {merchant}": "新增或更新了商户 {merchant}",
   "Changed the platform's settings": "修改了平台设置",
   "Changed the settings of {merchant}": "修改了 {merchant} 的设置",
   "Suspended merchant {merchant}": "暂停了商户 {merchant}",

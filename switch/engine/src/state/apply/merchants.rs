@@ -161,7 +161,7 @@ impl Engine {
         let before = before.map(|index| &self.state.inner.merchants.at(index).merchant);
         let outcome = match before {
             None => "created",
-            Some(before) if before.suspended.is_some() => "replaced; it stays suspended",
+            Some(before) if before.suspended.is_some() => "updated; it stays suspended",
             Some(_) => "updated",
         };
         if before.is_some_and(|before| before.gateways != put.merchant.gateways) {
