@@ -9,6 +9,9 @@ use super::{Cluster, Event};
 use crate::engine::OrderView;
 use crate::engine::order::{AttemptState, FollowUpKind};
 
+/// The bit of [`states`] for an open finish.
+const FINISHING: u8 = 1 << 5;
+
 impl Cluster {
     /// Sends racing requests after `site` reported an authorisation. Some are left to expire.
     pub(super) fn race_capture(&mut self, key: usize, site: u8) {
@@ -36,8 +39,11 @@ impl Cluster {
     /// Sometimes kills a leader that has just reported an authorisation or reached the provider.
     pub(super) fn maybe_kill(&mut self, key: usize, site: u8) {
         let all_run = self.sites.iter().all(|site| site.process.is_some());
-        if self.faults_enabled && all_run && self.random.percent(6) {
-            self.killed_in |= self.checker.view(&self.setup, key).map_or(0, |it| states(&it));
+        let states = self.checker.view(&self.setup, key).map_or(0, |it| states(&it));
+        // Few payments get as far as their finish, so its leader is killed more often.
+        let percent = if states & FINISHING == 0 { 6 } else { 50 };
+        if self.faults_enabled && all_run && self.random.percent(percent) {
+            self.killed_in |= states;
             self.crash(site, Tear::Nothing, 100 * MS, true);
         }
     }
