@@ -13,7 +13,6 @@ mod config {
     pub struct AdminConfig {
         pub console_listen: Option<std::net::SocketAddr>,
         pub console_urls: Vec<String>,
-        pub passkey_origins: Vec<String>,
         pub passkey_domain: Option<String>,
     }
 }

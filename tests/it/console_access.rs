@@ -68,19 +68,17 @@ fn a_proxied_request_sees_merchants_only_with_a_session() {
 
 #[test]
 fn one_setting_enables_the_host_its_passkeys_and_its_link() {
-    for (key, has_link) in [("passkey_origins", false), ("console_urls", true)] {
-        let deployment = Deployment::init(1);
-        deployment.set(&format!("admin.{key}"), ["https://desk.example"]);
-        let (_channel, _site) = (deployment.channel(&[]), deployment.serve());
-        let request = "POST /v1/session/challenge HTTP/1.1\r\nHost: desk.example\r\n\
-                       Origin: https://desk.example\r\nConnection: close\r\n\
-                       Content-Length: 14\r\n\r\n{\"name\":\"mei\"}";
-        let response = http::exchange(&deployment.address("admin", "listen"), request).unwrap();
-        assert_eq!(response.json()["rp_id"], "desk.example", "{response:?}");
-        let links = done(&deployment.admin(&["console"]));
-        assert!(links.contains("http://localhost:"), "{links}");
-        assert_eq!(links.contains("https://desk.example/#login="), has_link, "{links}");
-    }
+    let deployment = Deployment::init(1);
+    deployment.set("admin.console_urls", ["https://desk.example"]);
+    let (_channel, _site) = (deployment.channel(&[]), deployment.serve());
+    let request = "POST /v1/session/challenge HTTP/1.1\r\nHost: desk.example\r\n\
+                   Origin: https://desk.example\r\nConnection: close\r\n\
+                   Content-Length: 14\r\n\r\n{\"name\":\"mei\"}";
+    let response = http::exchange(&deployment.address("admin", "listen"), request).unwrap();
+    assert_eq!(response.json()["rp_id"], "desk.example", "{response:?}");
+    let links = done(&deployment.admin(&["console"]));
+    assert!(links.contains("http://localhost:"), "{links}");
+    assert!(links.contains("https://desk.example/#login="), "{links}");
 }
 
 fn open(from: [u8; 4], to: SocketAddr) -> TcpStream {

@@ -4,7 +4,7 @@ use tests::cluster::Cluster;
 use tests::wait_until;
 
 #[test]
-fn sites_detect_differing_routes_tokens_and_passkey_origins() {
+fn sites_detect_differing_routes_tokens_and_console_urls() {
     let mut cluster = Cluster::init(3, 1);
     let token = |name: &str| {
         format!("[[tokens]]\nname = '{name}'\nsha256 = '{}'\nmerchants = ['*']\n", name.repeat(64))
@@ -19,7 +19,7 @@ fn sites_detect_differing_routes_tokens_and_passkey_origins() {
         settings.add(&names.map(token).concat());
     }
     let route = "[[routes]]\namount_min = 5\nchannels = [1]\n";
-    cluster.deployment.site(3).add(route).set("admin.passkey_origins", ["http://localhost:1"]);
+    cluster.deployment.site(3).add(route).set("admin.console_urls", ["http://localhost:1"]);
     cluster.start();
     let differences = |cluster: &Cluster| {
         let peers = ["peer=\"2\"", "peer=\"3\""];

@@ -401,7 +401,7 @@ pub fn site_with(change: impl FnOnce(&mut crate::config::AdminConfig)) -> Site {
     let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
     (config.admin.listen, config.admin.tls_listen) = (any, Some(any));
     let admin = &mut config.admin;
-    (admin.console_listen, admin.console_names) = (Some(any), vec!["desk.example".to_owned()]);
+    admin.console_listen = Some(any);
     (admin.console_cert, admin.console_key) = (Some(admin.cert.clone()), Some(admin.key.clone()));
     change(admin);
     let control = Arc::new(StubNode::default());

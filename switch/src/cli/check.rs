@@ -287,10 +287,6 @@ fn summary(
         text.line("gateway", format_args!("{} {}{trust}{names}", caller.id, caller.name));
     }
     text.line("merchants", format_args!("{merchants} to bootstrap"));
-    if !config.retired.is_empty() {
-        let keys = config.retired.join(", ");
-        text.line("warning", format_args!("ignored by this version: {keys}"));
-    }
     text.certificates(certificates);
     for note in staff {
         text.line("staff", format_args!("{note}"));

@@ -14,7 +14,7 @@ type Digest = fn(&Status) -> Option<&String>;
 const SETTINGS: [(&str, Digest); 5] = [
     ("routes", |it| it.routes.as_ref().map(|routes| &routes.digest)),
     ("tokens", |it| it.tokens_digest.as_ref()),
-    ("admin.console_urls, passkey_origins or passkey_domain", |it| it.passkeys_digest.as_ref()),
+    ("admin.console_urls or passkey_domain", |it| it.passkeys_digest.as_ref()),
     ("keys.kek", |it| it.kek_check.as_ref()),
     ("charges_per_second", |it| it.routes.as_ref()?.rates.as_ref()),
 ];

@@ -241,12 +241,6 @@ impl Validator<'_> {
             let allowed = "an address other than admin.listen and admin.tls_listen";
             self.reject("admin.console_listen", at, allowed);
         }
-        for (at, name) in admin.console_names.iter().enumerate() {
-            if rustls_pki_types::ServerName::try_from(name.as_str()).is_err() {
-                let allowed = "a host name or an IP address, without a port";
-                self.reject(format_args!("admin.console_names[{at}]"), name, allowed);
-            }
-        }
         self.passkeys(admin);
     }
 
@@ -259,25 +253,19 @@ impl Validator<'_> {
                 "only with a host name in admin.console_urls",
             );
         }
-        let lists = [
-            ("console_urls", &admin.console_urls, true),
-            ("passkey_origins", &admin.passkey_origins, false),
-        ];
-        for (key, origins, allows_ip) in lists {
-            for (at, origin) in origins.iter().enumerate() {
-                let allowed = match super::origin_host(origin) {
-                    Some(host) if domain.is_none_or(|it| super::origin::is_within(host, it)) => {
-                        continue;
-                    }
-                    Some(_) => "a host within admin.passkey_domain",
-                    None if allows_ip && super::url_host(origin).is_some() => continue,
-                    None => {
-                        "https://NAME[:PORT] or http://localhost[:PORT], in lower case, \
-                             without the default port or a trailing slash"
-                    }
-                };
-                self.reject(format_args!("admin.{key}[{at}]"), origin, allowed);
-            }
+        for (at, url) in admin.console_urls.iter().enumerate() {
+            let allowed = match super::origin_host(url) {
+                Some(host) if domain.is_none_or(|it| super::origin::is_within(host, it)) => {
+                    continue;
+                }
+                Some(_) => "a host within admin.passkey_domain",
+                None if super::url_host(url).is_some() => continue,
+                None => {
+                    "https://NAME[:PORT] or http://localhost[:PORT], in lower case, without the \
+                     default port or a trailing slash"
+                }
+            };
+            self.reject(format_args!("admin.console_urls[{at}]"), url, allowed);
         }
     }
 

@@ -23,7 +23,6 @@ mod per_site;
 mod plain_from;
 mod providers;
 mod proxy;
-mod retired;
 mod risk;
 mod routes;
 mod sections;
@@ -107,8 +106,6 @@ pub struct Config {
     pub keys: KeysConfig,
     /// Data that is loaded into a new log.
     pub bootstrap: BootstrapConfig,
-    /// Retired keys that the file contains. They are ignored.
-    pub retired: Vec<String>,
     /// The keys of the file that take effect only at start-up.
     pub fixed_keys: FixedKeys,
     /// The format of the site's log messages.
@@ -229,13 +226,11 @@ impl Config {
     /// As [`Config::load`].
     pub fn parse(path: &Path, text: &str) -> Result<Self, ConfigError> {
         let mut document = Document::parse(path, text, Quotes::of_site(text))?;
-        let retired = retired::remove(&mut document.table);
         let config = Self::from_document(path, &mut document);
         let mut problems = document.finish();
         let Some(mut config) = config else {
             return Err(ConfigError::Invalid { path: path.to_owned(), problems });
         };
-        config.retired = retired;
         check::check(&config, &mut problems);
         if !problems.is_empty() {
             return Err(ConfigError::Invalid { path: path.to_owned(), problems });
@@ -301,7 +296,6 @@ impl Config {
             gateways: gateways?,
             keys: keys?,
             bootstrap: bootstrap?,
-            retired: Vec::new(),
             fixed_keys,
             messages: messages?,
             http: http?,
@@ -571,8 +565,7 @@ impl Document {
         value
     }
 
-    /// Checks `cell` against the cluster ID. The key is redundant, but makes versions without cells
-    /// reject the file.
+    /// Checks `cell` against the cluster ID, which already contains it.
     fn cell(&mut self, number: u8, cluster: u64) -> Option<Cell> {
         let cell = Cell::of_cluster(cluster);
         let actual = cell.id();

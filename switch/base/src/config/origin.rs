@@ -5,14 +5,9 @@ use rustls_pki_types::DnsName;
 use std::net::SocketAddr;
 
 impl AdminConfig {
-    /// Every origin of the console that the configuration names.
-    pub fn console_origins(&self) -> impl Iterator<Item = &String> {
-        self.console_urls.iter().chain(&self.passkey_origins)
-    }
-
     /// The origins at which passkeys work. If there are none, they work at `localhost`.
     pub fn origins_with_passkeys(&self) -> impl Iterator<Item = &String> {
-        self.console_origins().filter(|origin| origin_host(origin).is_some())
+        self.console_urls.iter().filter(|origin| origin_host(origin).is_some())
     }
 
     /// The warnings of `payswitch check` about the console's addresses.
@@ -21,7 +16,7 @@ impl AdminConfig {
         let mut all = Vec::from_iter(at_ip.map(|url| {
             format!("passkeys do not work at {url}: use a host name in admin.console_urls")
         }));
-        if self.console_listen.is_some() && self.console_origins().next().is_none() {
+        if self.console_listen.is_some() && self.console_urls.is_empty() {
             all.push("passkeys work only at localhost: list the console's addresses in admin.console_urls".to_owned());
         }
         all

@@ -169,12 +169,6 @@ pub struct AdminConfig {
     /// The console's reverse proxies. Their `X-Forwarded-For` names the client.
     #[serde(default, deserialize_with = "super::http::proxies")]
     pub console_proxies: Vec<crate::engine::merchant::AddressRange>,
-    /// Older than `console_urls`: further host names and IP addresses, without passkeys.
-    #[serde(default)]
-    pub console_names: Vec<String>,
-    /// Older than `console_urls`: further addresses, which login links do not use.
-    #[serde(default)]
-    pub passkey_origins: Vec<String>,
     /// The domain that passkeys belong to (their RP ID); by default each origin's host.
     #[serde(default)]
     pub passkey_domain: Option<String>,

@@ -459,13 +459,6 @@ fn unreadable_files_are_named() {
 }
 
 #[test]
-fn keys_of_earlier_versions_are_accepted_and_named() {
-    let text = "[worker]\nawake_latency_us = 10\ncpu = 1\ndelay_target_ms = \"x\"\n";
-    let config = parse(&valid_file().replace("[worker]\n", text)).unwrap();
-    assert_eq!(config.retired, ["worker.awake_latency_us", "worker.cpu", "worker.delay_target_ms"]);
-}
-
-#[test]
 fn a_view_validates_only_its_own_sections() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("site.toml");

@@ -29,8 +29,7 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub(crate) fn new(admin: &AdminConfig, requests_max: usize) -> Arc<Self> {
-        let is_remote = !admin.console_names.is_empty()
-            || admin.console_origins().any(|origin| origin.starts_with("https:"));
+        let is_remote = admin.console_urls.iter().any(|url| url.starts_with("https:"));
         Arc::new(Self {
             proxies: admin.console_proxies.clone(),
             implies_proxy: is_remote && admin.console_listen.is_none(),

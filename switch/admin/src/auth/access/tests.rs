@@ -273,7 +273,7 @@ fn a_link_logs_in_once_and_only_its_signer_gets_one() {
     assert_eq!(link.url, format!("http://localhost:{}/#login={}", plain.port(), link.code));
     assert_eq!(
         link.console_url,
-        Some(format!("https://desk.example:{}/#login={}", console.port(), link.code))
+        Some(format!("https://127.0.0.1:{}/#login={}", console.port(), link.code))
     );
     let (browser, code) = (User::at(&site, Port::Console), json!({ "code": link.code }));
     assert_eq!(browser.post("/v1/session", &code).json()["token"], request.token);
@@ -309,7 +309,8 @@ fn wrong_codes_and_tokens_are_slowed_down() {
 
 #[test]
 fn a_foreign_host_or_origin_is_rejected() {
-    let site = site();
+    let urls = vec!["https://desk.example:8443".to_owned()];
+    let site = crate::testing::site_with(|admin| admin.console_urls = urls);
     for port in [Port::Loopback, Port::Console] {
         let user = User::at(&site, port).session("admin", Operator);
         let cases = [

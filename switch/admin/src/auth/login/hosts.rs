@@ -10,13 +10,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Names and IP addresses in lower case, without ports: a tunnel may change the port.
 pub(super) struct Hosts {
-    console_names: Vec<String>,
-    /// This site's other configured names, in order of preference for login links.
+    /// This site's configured names, in order of preference for login links.
     own: Vec<String>,
     /// `admin.console_urls`.
     urls: Vec<String>,
-    /// `admin.console_urls` and `admin.passkey_origins`.
-    origins: Vec<String>,
 }
 
 impl Hosts {
@@ -26,10 +23,8 @@ impl Hosts {
         let addresses = listens.map(Address::Ip).into_iter().chain(site.admin.clone());
         let own = addresses.chain([site.gateway.clone()]).map(|address| address.host());
         Self {
-            console_names: config.admin.console_names.iter().map(|name| normalize(name)).collect(),
             own: own.chain([site.server_name.clone()]).map(|name| normalize(&name)).collect(),
             urls: config.admin.console_urls.clone(),
-            origins: config.admin.console_origins().cloned().collect(),
         }
     }
 
@@ -43,8 +38,7 @@ impl Hosts {
 
     /// The host for a link to `admin.console_listen`.
     fn preferred(&self) -> String {
-        match self.console_names.iter().chain(&self.own).next().map_or("localhost", String::as_str)
-        {
+        match self.own.first().map_or("localhost", String::as_str) {
             ipv6 if ipv6.contains(':') => format!("[{ipv6}]"),
             name => name.to_owned(),
         }
@@ -58,13 +52,10 @@ impl Hosts {
             return Err(ApiError::new(StatusCode::FORBIDDEN, "foreign_host", message));
         };
         // A reverse proxy may replace the host, but not the origin.
-        let is_ours = |origin: Authority| {
-            origin == host || self.console_names.contains(&normalize(origin.host()))
-        };
         let is_listed =
-            |origin: &HeaderValue| self.origins.iter().any(|it| it.as_bytes() == origin.as_bytes());
+            |origin: &HeaderValue| self.urls.iter().any(|it| it.as_bytes() == origin.as_bytes());
         let unlisted = headers.get(ORIGIN).filter(|origin| !is_listed(origin));
-        if unlisted.is_some_and(|origin| !authority(origin).is_some_and(is_ours)) {
+        if unlisted.is_some_and(|origin| authority(origin) != Some(host)) {
             let message = "cross-origin request: if this page is your console, add its address to \
                            admin.console_urls";
             return Err(ApiError::new(StatusCode::FORBIDDEN, "foreign_origin", message));
@@ -74,8 +65,8 @@ impl Hosts {
 
     fn is_ours(&self, name: &str) -> bool {
         is_loopback(name)
-            || self.origins.iter().filter_map(|origin| url_host(origin)).any(|known| known == name)
-            || self.console_names.iter().chain(&self.own).any(|known| known == name)
+            || self.urls.iter().filter_map(|origin| url_host(origin)).any(|known| known == name)
+            || self.own.iter().any(|known| known == name)
     }
 }
 
@@ -118,10 +109,8 @@ mod tests {
     #[test]
     fn only_our_names_and_our_own_pages_pass() {
         let hosts = Hosts {
-            console_names: vec!["desk.example".into()],
             own: vec!["2001:db8::1".into()],
-            urls: Vec::new(),
-            origins: vec!["https://a.example:7404".into()],
+            urls: vec!["https://desk.example".into(), "https://a.example:7404".into()],
         };
         let cases = [
             ("127.0.0.1:7402", "", ""),
@@ -149,7 +138,7 @@ mod tests {
                 hosts.check(&headers).err().map(|rejection| ErrorDetail::from(rejection).code);
             assert_eq!(code.unwrap_or_default(), rejected, "{host} {origin}");
         }
-        assert_eq!(Hosts { console_names: Vec::new(), ..hosts }.preferred(), "[2001:db8::1]");
+        assert_eq!(hosts.preferred(), "[2001:db8::1]");
     }
 
     #[test]
@@ -157,12 +146,7 @@ mod tests {
         let urls =
             ["https://a.example", "https://b.example", "https://127.0.0.1"].map(String::from);
         for (own, expected) in [("b.example", 1), ("c.example", 0), ("127.0.0.1", 0)] {
-            let hosts = Hosts {
-                console_names: Vec::new(),
-                own: vec![own.into()],
-                urls: urls.to_vec(),
-                origins: Vec::new(),
-            };
+            let hosts = Hosts { own: vec![own.into()], urls: urls.to_vec() };
             assert_eq!(hosts.remote_url(None).as_ref(), Some(&urls[expected]));
         }
     }

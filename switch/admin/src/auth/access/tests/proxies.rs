@@ -16,9 +16,8 @@ fn client<'a>(site: &'a Site, address: &str) -> User<'a> {
 #[test]
 fn a_configured_or_implied_proxy_needs_no_header_to_get_redacted_responses() {
     redacts_without_a_session(behind_a_proxy());
-    redacts_without_a_session(site_with(|admin| admin.console_listen = None));
     redacts_without_a_session(site_with(|admin| {
-        (admin.console_listen, admin.console_names) = (None, Vec::new());
+        admin.console_listen = None;
         admin.console_urls = vec!["https://desk.example".to_owned()];
     }));
 }
