@@ -204,7 +204,7 @@ fn other_browsers_and_bad_input_are_rejected() {
 }
 
 fn creating_needs_valid_terms_and_a_valid_token(world: &World) {
-    let path = format!("checkouts/{SHOP}/a");
+    let path = format!("links/{SHOP}/a");
     for (field, value) in [
         ("return_url", json!("javascript://a/%0Aalert(1)")),
         ("time_expire", json!(now_ms() + 25 * 3_600_000)),
@@ -217,10 +217,11 @@ fn creating_needs_valid_terms_and_a_valid_token(world: &World) {
     assert_eq!(world.api("PUT", &long, &terms(Value::Null))["field"], "id");
     for (merchant, status) in [(OTHER, 401), (SHOP, 200)] {
         let token = world.admin(&format!("merchant token create {merchant}"));
-        let close = json!({ "time_expire": now_ms() });
-        for (method, rest, body) in
-            [("PUT", "", terms(Value::Null)), ("GET", "", Value::Null), ("POST", "/close", close)]
-        {
+        for (method, rest, body) in [
+            ("PUT", "", terms(Value::Null)),
+            ("GET", "", Value::Null),
+            ("POST", "/close", Value::Null),
+        ] {
             let response = world.api_as(&token, method, &format!("{path}{rest}"), &body);
             assert_eq!(response.status, status, "{response:?}");
         }
@@ -269,7 +270,7 @@ fn a_code_keeps_its_amount_and_is_revoked_at_once(world: &World) {
     assert_eq!(payer.pay(&started, cheaper)["amount"], "18.00");
     let (rescanned, resumed) = (payer.scan(&old), payer.scan("/back"));
     assert_eq!(payer.status(&rescanned)["previous"]["path"], started);
-    // Version 0.3.0 showed the purchase's own path in the address bar.
+    // A browser may also have kept the purchase's own path.
     for address in [&resumed, &started] {
         assert_eq!(payer.scan(address), started);
         let forwarded = late.scan(address);

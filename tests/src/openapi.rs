@@ -10,8 +10,7 @@ use serde_json::{Value, json};
 
 use crate::http::Response;
 
-const API_PREFIXES: [&str; 12] = [
-    "/v1/checkouts/",
+const API_PREFIXES: [&str; 11] = [
     "/v1/payments/",
     "/v1/codes/",
     "/v1/stores/",

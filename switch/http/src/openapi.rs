@@ -5,7 +5,7 @@ pub mod portable;
 pub(super) mod reference;
 
 use super::capture::CaptureRequest;
-use super::checkout::api::{self as links, CHECKOUT, CHECKOUT_CLOSE, LINK, LINK_CLOSE};
+use super::checkout::api::{self as links, LINK, LINK_CLOSE};
 use super::json::Schema;
 use super::message::Message;
 use super::problem::{Kind, Problem};
@@ -60,9 +60,6 @@ const OPERATIONS: &[Operation] = &[
     Operation { path: LINK, method: "put", id: "putLink", about: "Create a payment link. A retry returns the same link.", body: Some("PutLinkRequest"), response: "NewLink" },
     Operation { path: LINK, method: "get", id: "getLink", about: "The link's terms, whether it is paid, and by which payment.", body: None, response: "PaymentLink" },
     Operation { path: LINK_CLOSE, method: "post", id: "cancelLink", about: "Cancel a link permanently, unless it is paid. Money that arrives later is refunded.", body: None, response: "PaymentLink" },
-    Operation { path: CHECKOUT, method: "put", id: "createLink", about: "Create a payment link without recording it. Use /v1/links instead.", body: Some("LinkRequest"), response: "NewLink" },
-    Operation { path: CHECKOUT, method: "get", id: "queryLink", about: "Whether the link is paid, and by which payment.", body: None, response: "LinkStatus" },
-    Operation { path: CHECKOUT_CLOSE, method: "post", id: "closeLink", about: "Cancel a link unless it is paid. Money that arrives later is refunded.", body: Some("CloseLinkRequest"), response: "LinkStatus" },
 ];
 
 fn paths() -> BTreeMap<&'static str, Map<String, Value>> {
@@ -208,7 +205,7 @@ impl Operation {
     }
 
     fn is_about_link(&self) -> bool {
-        self.path.starts_with(LINK) || self.path.starts_with(CHECKOUT)
+        self.path.starts_with(LINK)
     }
 
     fn describe(&self) -> Value {
@@ -221,7 +218,7 @@ impl Operation {
         responses.insert("200".to_owned(), response("The state is final."));
         let not_final = "The state is not final yet. Poll with GET after `Retry-After`.";
         responses.insert("202".to_owned(), response(not_final));
-        if matches!(self.path, LINK | CHECKOUT) {
+        if self.path == LINK {
             responses = Map::from_iter([("200".to_owned(), response("The link."))]);
         }
         let mut described = json!({
@@ -230,9 +227,6 @@ impl Operation {
         if let Some(body) = self.body {
             described["requestBody"] = content("application/json", body);
             described["requestBody"]["required"] = true.into();
-        }
-        if self.path.starts_with(CHECKOUT) {
-            described["deprecated"] = true.into();
         }
         if self.is_about_link() {
             described["security"] = json!([{ "token": [] }, { "certificate": [] }]);

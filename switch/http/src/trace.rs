@@ -117,7 +117,7 @@ impl Tracer {
 /// Parses the merchant ID and order ID of `/v1/COLLECTION/MERCHANT/ORDER`.
 fn path_ids(path: &str) -> (Option<MchId>, Option<OutTradeNo>) {
     let mut segments = path.trim_matches('/').strip_prefix("v1/").unwrap_or_default().split('/');
-    let has_orders = matches!(segments.next(), Some("payments" | "links" | "checkouts"));
+    let has_orders = matches!(segments.next(), Some("payments" | "links"));
     let merchant = segments.next().and_then(|id| MchId::parse(id.as_bytes()).ok());
     let order = segments.next().filter(|_| has_orders).and_then(|id| {
         let escapes = [("%7C", "|"), ("%7c", "|"), ("%2A", "*"), ("%2a", "*")];

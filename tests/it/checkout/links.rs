@@ -1,4 +1,4 @@
-//! Payment links that are recorded in the log, beside payments and the deprecated `/v1/checkouts`.
+//! Payment links that are recorded in the log, beside payments and links that exist only in a URL.
 
 use super::{SHOP, WECHAT, World, terms};
 use serde_json::{Value, json};
@@ -7,14 +7,18 @@ use tests::wait_until;
 
 const CONFLICT: &str = "IDEMPOTENCY_CONFLICT";
 
+// Links without a marker, as `/v1/checkouts` issued them, for 20.00 CNY until the year 2100. Their
+// IDs are `paid`, `closed` and `priced`.
+const UNRECORDED_PAID: &str = "/c/M000001/ySVxhlHSUSksd7gpzoInQijPBWha-f1XkeAl6LQh5hs1RhQmCu-OrEIUAAO\
+    5AyZoyTrTM2z-oKuORa3C_OBqeEEWKw3tVR5mvdS_lBx5UAEBAQEBAQEBAQEBAQ";
+const UNRECORDED_CLOSED: &str = "/c/M000001/tABoXk6EPysuHv5E6OYMrSA0EB6-ySsqZiY13QpxDOg087QH1b3pyWaKfaZ\
+    NEeyE1huDI-xJb-yUUsMCY2sYkYJRAsTIsuyiIZPVSfhlk5KWAgICAgICAgICAgIC";
+const UNRECORDED_PRICED: &str = "/c/M000001/c6MqwxtFD8fk2bwXu5_om9W-6z2kCcy31eqGq1M5LBQu3kFooeUTnTC9CEa\
+    sV45CgwNTqUUxCtgk741XUfwGAqQUqgzFSRwl6ImUDmHaNZ0JAwMDAwMDAwMDAwMD";
+
 impl World {
     fn call(&self, method: &str, route: &str, id: &str, body: &Value) -> Value {
         self.api(method, &format!("{route}/{SHOP}/{id}"), body)
-    }
-
-    fn unrecorded_link(&self, id: &str, amount: i64) -> String {
-        let created = self.call("PUT", "checkouts", id, &terms(json!({ "amount": amount })));
-        created["url"].as_str().unwrap_or_else(|| panic!("{created}")).to_owned()
     }
 
     #[track_caller]
@@ -33,7 +37,6 @@ fn a_recorded_link_keeps_its_terms() {
     payment_routes_point_to_the_link(&world);
     every_kind_of_close_is_permanent(&world);
     an_operator_closes_a_link_and_its_open_try(&world);
-    unrecorded_links_work_but_never_share_an_id_with_a_recorded_one(&world);
     wait_until("the expiry", || world.state("brief")["state"] != "OPEN");
     world.link("brief", Value::Null);
     world.close("brief");
@@ -131,7 +134,7 @@ fn payment_routes_point_to_the_link(world: &World) {
 
 fn every_kind_of_close_is_permanent(world: &World) {
     let links = ["b", "tried"].map(|id| (id, world.link(id, Value::Null)));
-    world.call("POST", "checkouts", "b/close", &json!({ "time_expire": now_ms() }));
+    world.close("b");
     world.call("POST", "payments", "tried*1/close", &Value::Null);
     for (id, link) in links {
         world.assert_cancelled(id, "CLOSED");
@@ -153,22 +156,23 @@ fn an_operator_closes_a_link_and_its_open_try(world: &World) {
     assert_eq!(unknown.status.code(), Some(1));
 }
 
-fn unrecorded_links_work_but_never_share_an_id_with_a_recorded_one(world: &World) {
-    let (cheap, mut payer) = (world.unrecorded_link("c", 2_000), world.payer(2));
-    let expensive = world.link("c", json!({ "amount": 9_000 }));
-    assert_eq!(payer.pay(&cheap, WECHAT)["error"], "expired");
-    assert_eq!(payer.pay(&expensive, WECHAT)["amount"], "90.00");
-    assert_eq!(world.call("PUT", "checkouts", "c", &terms(Value::Null))["code"], CONFLICT);
+#[test]
+fn an_unrecorded_link_can_be_paid_unless_its_id_is_closed_or_recorded() {
+    let world = World::new();
+    world.wallets[0].replan("--payers=100ms");
+    let mut payer = world.payer(1);
+    assert_eq!(payer.send(UNRECORDED_PAID, "").status, 200);
+    assert_eq!(payer.pay(UNRECORDED_PAID, WECHAT)["amount"], "20.00");
+    wait_until("the payment", || world.state("paid")["state"] == "PAID");
+    assert_eq!(world.call("PUT", "links", "paid", &terms(Value::Null))["code"], CONFLICT);
 
-    world.unrecorded_link("d", 2_000);
-    let reissued = world.unrecorded_link("d", 3_000);
-    let state = || world.call("GET", "checkouts", "d", &Value::Null);
-    assert_eq!(state(), json!({ "id": "d", "state": "OPEN" }));
-    assert_eq!(payer.pay(&reissued, WECHAT)["amount"], "30.00");
-    assert_eq!(world.call("PUT", "links", "d", &terms(Value::Null))["code"], CONFLICT);
-    world.call("POST", "checkouts", "d/close", &json!({ "time_expire": now_ms() + 3_600_000 }));
-    wait_until("the close", || state()["state"] == "CANCELLED");
-    assert_eq!(payer.pay(&reissued, WECHAT)["state"], "cancelled");
+    // In the log, a closed link is the closed order ID of its next try.
+    world.call("POST", "payments", "closed*1/close", &Value::Null);
+    assert_eq!(payer.pay(UNRECORDED_CLOSED, WECHAT)["state"], "cancelled");
+
+    let recorded = world.link("priced", json!({ "amount": 9_000 }));
+    assert_eq!(payer.pay(UNRECORDED_PRICED, WECHAT)["error"], "expired");
+    assert_eq!(payer.pay(&recorded, WECHAT)["amount"], "90.00");
 }
 
 #[test]
@@ -178,9 +182,7 @@ fn a_paid_link_names_its_wallet() {
     let url = world.link("a", Value::Null);
     world.payer(1).pay(&url, WECHAT);
     wait_until("the payment", || world.state("a")["state"] == "PAID");
-    for link in
-        [world.state("a"), world.close("a"), world.call("GET", "checkouts", "a", &Value::Null)]
-    {
+    for link in [world.state("a"), world.close("a")] {
         assert_eq!(link["payment"]["wallet"], "wechatpay", "{link}");
     }
 }

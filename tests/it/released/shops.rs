@@ -242,8 +242,10 @@ impl Shop<'_> {
     pub(super) fn assert_responses(&self, file: &str) -> Vec<String> {
         let repeat = |line: &str| {
             let (path, old) = line.split_once(' ').unwrap();
-            assert_includes(&self.query(path), &old.parse().unwrap());
-            path.to_owned()
+            // `/v1/links` also reports an unrecorded link, once it has a payment.
+            let path = path.replace("checkouts/", "links/");
+            assert_includes(&self.query(&path), &old.parse().unwrap());
+            path
         };
         self.saved(file).lines().map(repeat).collect()
     }

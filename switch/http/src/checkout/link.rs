@@ -23,7 +23,7 @@ pub(super) struct CheckoutLink {
     pub(super) expire_ms: u64,
     /// The collection code whose scan created this link.
     pub(super) code: Option<[u8; 16]>,
-    /// `None` if the link exists only in its URL.
+    /// `None` if the link exists only in its URL: a purchase, or a merchant's link without a marker.
     pub(super) recorded: Option<Recorded>,
 }
 
@@ -87,8 +87,6 @@ impl CheckoutLink {
         let fields: Fields =
             (id, amount, currency, subject, return_url, issued_ms, expire_ms, code);
         let prefix = format!("/c/{mch_id}");
-        // Earlier versions cannot decode a recorded link. That is intended, because they would
-        // start its payments without the link's tags.
         let sealed = match &self.recorded {
             Some(recorded) => sealer.seal(&prefix, &(fields, &recorded.unfit_wallets))?,
             None => sealer.seal(&prefix, &fields)?,

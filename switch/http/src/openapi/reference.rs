@@ -54,22 +54,19 @@ fn render(document: &Value) -> String {
         .replace("@operations", &main)
 }
 
-/// The path, path item and method of each operation with this tag. Deprecated ones come last.
+/// The path, path item and method of each operation with this tag.
 fn operations<'a>(document: &'a Value, tag: &Value) -> Vec<(&'a str, &'a Value, &'a str)> {
     let mut found = Vec::new();
     for (path, item) in members(&document["paths"]).chain(members(&document["webhooks"])) {
         let tagged = members(item).filter(|(_, operation)| operation["tags"][0] == *tag);
         found.extend(tagged.map(|(method, _)| (path.as_str(), item, method.as_str())));
     }
-    found.sort_by_key(|&(path, item, method)| {
-        (item[method].get("deprecated").is_some(), path, method == "get")
-    });
+    found.sort_by_key(|&(path, _, method)| (path, method == "get"));
     found
 }
 
 fn operation(document: &Value, item: &Value, operation: &Value) -> String {
-    let deprecated = operation.get("deprecated").map_or("", |_| "<b>Deprecated.</b> ");
-    let mut html = format!("<p>{deprecated}{}</p>", text(&operation["summary"]));
+    let mut html = format!("<p>{}</p>", text(&operation["summary"]));
     let security = operation.get("security").unwrap_or(&document["security"]);
     let schemes = Vec::from_iter(items(security).flat_map(members).map(|(name, _)| escape(name)));
     if !schemes.is_empty() {
