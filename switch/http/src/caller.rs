@@ -140,9 +140,9 @@ impl Callers {
         address: IpAddr,
         mch_id: &MchId,
     ) -> Result<CallerAuth, Problem> {
-        let (token, now_ms) = (ApiToken::parse(text).ok_or_else(unknown_token)?, now_ms());
-        let signer = Signer::signed(&token.auth(now_ms), &Auth::NONE).ok_or_else(unknown_token)?;
-        let token = Some(self.throttle.admit(address, mch_id, &token, now_ms)?);
+        let token = ApiToken::parse(text).ok_or_else(unknown_token)?;
+        let signer = Signer::signed(&token.auth(), &Auth::NONE).ok_or_else(unknown_token)?;
+        let token = Some(self.throttle.admit(address, mch_id, &token, now_ms())?);
         Ok(CallerAuth { signer: signer.for_caller(address), signed_at_ms: None, token })
     }
 }

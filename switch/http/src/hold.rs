@@ -25,7 +25,7 @@ const HOLD_MAX: Duration = Duration::from_secs(30);
 const GRACE: Duration = Duration::from_millis(250);
 /// How long a site holds a query if a long poll is not possible.
 pub(super) const ROUND_MS: u32 = 2_000;
-/// The least time between queries. Sites of earlier versions do not hold queries, and must get no
+/// The least time between queries. A busy site responds to a long poll at once, and must get no
 /// more of them than from a caller that obeys `Retry-After`.
 const ROUND_MIN: Duration = Duration::from_secs(1);
 

@@ -107,8 +107,8 @@ object! {
         /// The tags of the payment, link or code.
         #[serde(skip_serializing_if = "Option::is_none")]
         tags: Option<TagMap>,
-        /// True if `tags`, `store` and `code_id` are unknown: the payment began below format
-        /// level 9, or a restore lost its request.
+        /// True if `tags`, `store` and `code_id` are unknown: the payment's record has no tags,
+        /// or a restore lost its request.
         #[serde(skip_serializing_if = "Option::is_none")]
         tags_missing: Option<bool>,
     }

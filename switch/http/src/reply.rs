@@ -292,7 +292,7 @@ pub(super) fn payment_with_warning(
     Err(problem)
 }
 
-/// Prefers the site's own explanation, which earlier versions do not send.
+/// Prefers the site's own explanation, if it sent one.
 pub(super) fn with_detail(problem: Problem, parts: Parts<'_>) -> Problem {
     match (Detail::of(parts), FieldAtFault::of(parts)) {
         (Some(Detail(why)), Some(FieldAtFault(name))) => problem.field(name.as_str(), &why),
@@ -337,15 +337,11 @@ fn explain_field(field: &str) -> &'static str {
         "method" | "scene" => "is not supported by any provider on the route",
         "client_ip" => "is missing; the provider needs the payer's IP address for this payment",
         "capture" => "was not \"manual\" in this payment, so there is nothing to capture",
-        "reason" => BAD_REASON,
+        // This server has already checked its length.
+        "reason" => "contains a card number",
         _ => switch_channel::alipay::terms::rule(field).unwrap_or("is not allowed"),
     }
 }
-
-/// The only causes for which a site rejects a reason whose length this server has checked.
-const BAD_REASON: &str = "contains a card number, or is too long for a switch below format level \
-    6, where each byte that is not printable ASCII counts as three (`payswitch admin level \
-    raise`)";
 
 /// Converts a site's reply about a refund into an HTTP response.
 pub(super) fn refund(

@@ -66,14 +66,11 @@ impl Throttle {
 impl TokenCheck {
     /// Records the site's verdict. A wrong token and an unknown merchant get the same error.
     pub(super) fn finish<T>(&self, result: Result<T, Problem>, now_ms: u64) -> Result<T, Problem> {
-        // Earlier versions mistake the token for a signature, and may reject its timestamp.
-        const REJECTIONS: [Code; 3] =
-            [Code::UnknownKey, Code::UnknownMerchant, Code::StaleTimestamp];
         let accepted = self.throttle.token_slot(self.fingerprint);
         let was_accepted = accepted.load(Relaxed) == self.fingerprint;
         match &result {
             Ok(_) if !was_accepted => accepted.store(self.fingerprint, Relaxed),
-            Err(problem) if REJECTIONS.iter().any(|code| problem.is(*code)) => {
+            Err(problem) if problem.is(Code::UnknownKey) || problem.is(Code::UnknownMerchant) => {
                 if was_accepted {
                     accepted.store(0, Relaxed);
                 }

@@ -284,7 +284,8 @@ impl Directory {
     }
 }
 
-/// Hashes keys, gateways, addresses and tokens. The engine checks limits and status.
+/// Hashes keys, gateways, addresses and tokens. The engine checks limits and status. Sites
+/// compare the hash, so it must not change between versions.
 fn auth_hash(merchant: &Merchant) -> u64 {
     let mut hash = Sha256::new();
     let mut part = |bytes: &[u8]| {
@@ -305,7 +306,6 @@ fn auth_hash(merchant: &Merchant) -> u64 {
         part(&range.address);
         part(&[range.prefix_len]);
     }
-    // Without tokens the hash must stay that of earlier versions, which compare it.
     merchant.settings.secrets(Kind::Token).for_each(part);
     let hash = hash.finalize();
     u64::from_le_bytes([hash[0], hash[1], hash[2], hash[3], hash[4], hash[5], hash[6], hash[7]])
@@ -447,14 +447,14 @@ mod tests {
         let check = |directory: &Directory, auth: Auth<'_>, from: [u8; 16]| {
             directory.authorise(&revoked.mch_id, &peer(from, true), || from, &auth, 99, b"").err()
         };
-        assert_eq!(check(&directory, valid.auth(0), inside), None);
-        assert_eq!(check(&directory, valid.auth(0), outside), Some(Code::AddressNotAllowed));
-        for auth in [wrong.auth(99), Auth { signature: &hash, ..Auth::NONE }] {
+        assert_eq!(check(&directory, valid.auth(), inside), None);
+        assert_eq!(check(&directory, valid.auth(), outside), Some(Code::AddressNotAllowed));
+        for auth in [wrong.auth(), Auth { signature: &hash, ..Auth::NONE }] {
             assert_eq!(check(&directory, auth, inside), Some(Code::UnknownKey));
             assert_eq!(check(&directory, auth, outside), Some(Code::UnknownKey));
         }
         directory.put(&revoked);
-        assert_eq!(check(&directory, valid.auth(0), inside), Some(Code::UnknownKey));
+        assert_eq!(check(&directory, valid.auth(), inside), Some(Code::UnknownKey));
     }
 
     #[test]

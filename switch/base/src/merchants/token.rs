@@ -1,7 +1,6 @@
 //! Merchants' API tokens. The log holds only their SHA-256.
 //!
-//! A token travels in a request's signature block, under key ID 0. Sites of earlier versions reject
-//! that block. They would skip an appended part, and accept the request as a trusted gateway's.
+//! A token travels in a request's signature block, under key ID 0.
 
 use hashing::Sha256;
 use protocol::message::Auth;
@@ -50,10 +49,9 @@ impl ApiToken {
         hex::encode(&self.sha256()[..6])
     }
 
-    /// The token's signature block. Only earlier versions read the time: a wrong one raises their
-    /// clock alarm.
-    pub fn auth(&self, now_ms: u64) -> Auth<'_> {
-        Auth { key_id: 0, timestamp_ms: now_ms, nonce: 0, signature: &self.0 }
+    /// The token's signature block.
+    pub fn auth(&self) -> Auth<'_> {
+        Auth { key_id: 0, timestamp_ms: 0, nonce: 0, signature: &self.0 }
     }
 }
 

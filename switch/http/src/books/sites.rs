@@ -261,8 +261,7 @@ impl Site {
             // Trying the next site would multiply a merchant's limit by the number of sites.
             "overloaded" => Err(Problem::of(Code::Overloaded).because(message)),
             "too_long" => Err(Problem::from(NO_RESPONSE).because("request fewer days")),
-            // Earlier versions do not know the path.
-            "no_books" | "no_such_path" => Ok(SkipReason::NoBooks),
+            "no_books" => Ok(SkipReason::NoBooks),
             "not_found" | "not_kept" | "tags_missing" => Ok(SkipReason::NotFound(message)),
             "not_booked" => Ok(SkipReason::NotBooked),
             // The message may name files, which callers must not see.

@@ -76,7 +76,7 @@ impl Checkout {
 /// Chooses among a merchant's applications. `own` is the checkout's appid.
 fn choose(apps: Option<&PageApps>, own: Option<&str>) -> Option<PageApp> {
     let Some(PageApps(apps)) = apps else {
-        // The shard's leader runs an earlier version, or the keys are still being read.
+        // The shard's leader is still reading the keys.
         let appid = ShortText::new(own?.as_bytes())?;
         return Some(PageApp { appid, account: ShortText::EMPTY, is_up: true });
     };

@@ -104,20 +104,12 @@ fn language(accepted: &str) -> &'static str {
     accepted.split(',').find_map(known).unwrap_or("en")
 }
 
-/// Serves the script separately, for pages that a server of version 0.3.0 has rendered.
-pub(super) async fn script(uri: Uri) -> Response {
-    file(&uri, "text/javascript; charset=utf-8", SCRIPT.as_str())
-}
-
 pub(super) async fn style(uri: Uri) -> Response {
-    file(&uri, "text/css; charset=utf-8", STYLE.as_str())
-}
-
-fn file(uri: &Uri, kind: &'static str, text: &'static str) -> Response {
     // During an upgrade, another server's page may ask for another version.
     let is_ours = uri.query() == Some(VERSION.as_str());
     let caching = if is_ours { "public, max-age=31536000, immutable" } else { "no-store" };
-    ([(CONTENT_TYPE, kind), (CACHE_CONTROL, caching)], text).into_response()
+    let headers = [(CONTENT_TYPE, "text/css; charset=utf-8"), (CACHE_CONTROL, caching)];
+    (headers, STYLE.as_str()).into_response()
 }
 
 #[cfg(test)]

@@ -103,7 +103,6 @@ pub(super) fn app(public: PublicState) -> Router {
         .route("/oauth", get(signed_in))
         .route("/back", get(back))
         .route("/ready", get(ready))
-        .route("/checkout.js", get(page::script))
         .route("/checkout.css", get(page::style))
         .merge(super::store::routes(&public))
         .merge(portal::router(&public.server, &public.checkout))
@@ -148,8 +147,7 @@ async fn show_link(visit: Result<Visit, Rejection>) -> Result<Response, Rejectio
     let visit = visit?;
     let current = visit.status(&visit.cached_progress().await?);
     match visit.link.code {
-        // Another browser opened this purchase, so it gets a new one. A redirect to the collection
-        // code could loop, because version 0.3.0 redirects from there to here.
+        // Another browser opened this purchase, so it gets a new one.
         Some(code) if !current.own => show_form(&visit.browser, visit.link.mch_id, code).await,
         _ => show(&visit, &current),
     }

@@ -40,8 +40,6 @@ pub(super) async fn read(
     let response = response.map_err(|error| Problem::from(error).for_read())?;
     match (Profile::of(response.parts()), response.reply.code) {
         (Some(profile), _) => Ok((profile, LinkTerms::of(response.parts()))),
-        (None, Code::Ok | Code::OrderNotFound | Code::NoRoute) => Err(Problem::of(Code::NoRoute)
-            .because("payment links need a higher format level (`payswitch admin level raise`)")),
         (None, code @ Code::GatewayNotAllowed) => Err(Problem::of(code).because(
             "this server lacks front = true in [[gateways]], or is not in the merchant's \
              `gateways`",

@@ -10,7 +10,6 @@ use crate::throttle::network;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use protocol::client::ClientError;
 use protocol::code::Code;
 use protocol::message::DomainToken;
 use std::collections::HashMap;
@@ -59,10 +58,7 @@ async fn account_file(browser: &Browser, path: &str) -> Result<Bytes, Rejection>
     let client = browser.public.server.client.acquire().await?;
     match client.find_domain_token(&token, DEADLINE).await.map(|reply| reply.code) {
         Ok(Code::Ok) => Ok(Bytes::copy_from_slice(text)),
-        // `NoRoute` and `UnknownKind` come from clusters that do not support these files yet.
-        Ok(Code::OrderNotFound | Code::NoRoute) | Err(ClientError::Refused(Code::UnknownKind)) => {
-            Err(Rejection::NotFound)
-        }
+        Ok(Code::OrderNotFound) => Err(Rejection::NotFound),
         _ => Err(Rejection::Unavailable),
     }
 }

@@ -107,7 +107,7 @@ impl PublicState {
             }
             (None, Code::UnknownMerchant) => Ok(None),
             (None, code) => {
-                let needs = "the checkout needs format level 8, and front = true in [[gateways]]";
+                let needs = "the checkout needs front = true in [[gateways]]";
                 let hint = if code.retryable() { "the sites are unavailable" } else { needs };
                 self.warn(
                     code.name(),
@@ -119,8 +119,7 @@ impl PublicState {
     }
 }
 
-/// A payer's request whose link has been decrypted. Sites return `profile` only if all of them
-/// support payment links.
+/// A payer's request whose link has been decrypted.
 pub(super) struct Visit {
     pub(super) browser: Browser,
     pub(super) path: String,

@@ -82,8 +82,7 @@ impl Source for StoredSource<'_> {
         queues.finish(job, outcome, now)
     }
 
-    /// Logs a missing permission. Any other code means that the site is too old for stored
-    /// webhooks.
+    /// Logs a missing permission.
     fn on_rejected(code: Code) {
         if code == Code::GatewayNotAllowed {
             info!("stored webhooks need front = true for this server in every site's [[gateways]]");

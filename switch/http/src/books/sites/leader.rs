@@ -45,8 +45,8 @@ impl Sites {
                 Err(error) => site.warn("no response", &error.to_string()),
             }
         }
-        let detail = "if this persists, the site that leads this merchant's shard runs an older \
-            version or is missing from http.books";
+        let detail = "if this persists, the site that leads this merchant's shard is missing \
+            from http.books";
         Err(Problem::of(Code::NoLeader).for_read().because(detail))
     }
 }
@@ -56,10 +56,6 @@ impl Site {
     fn skip_or_fail(&self, cause: Cause) -> Result<(), Problem> {
         let problem = match cause.code.as_str() {
             "not_leader" | "no_leader" => return Ok(()),
-            // An older version does not know this command, or one of its fields.
-            "bad_request" if cause.message.starts_with("not the expected JSON: unknown") => {
-                return Ok(());
-            }
             "issuer_revoked" => UNAUTHORISED.into(),
             "not_found" => NOT_FOUND.into(),
             "refused" => return Err(rejection(cause)),

@@ -167,10 +167,8 @@ function waiting_panel() {
 
 /** The text and the icon of a paid link. Only a payer's new, unrefunded payment looks like success. */
 function outcome() {
-  const { receipt, own } = link;
-  if (!own) return ["paid_elsewhere", "card"];
-  // A server of version 0.3.0 sends no receipt.
-  if (!receipt) return ["paid", "check"];
+  const { receipt } = link;
+  if (!receipt) return ["paid_elsewhere", "card"];
   if (receipt.refunding) return ["refund_open", "refund"];
   if (receipt.refunded) return [receipt.refunded == link.amount ? "refund_full" : "refund_part", "refund"];
   return receipt.is_recent ? ["paid", "check"] : ["paid_earlier", "clock"];
