@@ -1,15 +1,15 @@
 //! Tags, refunds' reasons and operators' notes in any script.
 
-use protocol::code::{Code, OrderState, RefundState};
+use protocol::code::{OrderState, RefundState};
 use protocol::id::OutRefundNo;
-use protocol::message::{FieldAtFault, OrderReply, Pay, Refund, Tags};
+use protocol::message::{Pay, Refund, Tags};
 use protocol::text::{self, REASON_MAX};
 use serde_json::{Value, json};
-use tests::gateway::{Gateway, by_id, merchant, now_ms, pay, signed_pay};
+use tests::cluster::Cluster;
+use tests::gateway::{by_id, merchant, now_ms, pay};
 use tests::{Deployment, done, wait_until};
 
 use crate::cluster::connect;
-use crate::code_payments::{released_cluster, retry_admin};
 use crate::http::Caller;
 use crate::run;
 
@@ -104,42 +104,11 @@ fn a_subject_a_note_and_a_reason_in_chinese_are_accepted_and_explained() {
 }
 
 #[test]
-fn long_texts_are_rejected_by_name_during_an_upgrade_and_accepted_after_it() {
-    let (mut cluster, _channel) = released_cluster().serve();
-    cluster.upgrade(1);
-    retry_admin(&cluster, &["drain", "1"]);
-    wait_until("site 1 forwards everything", || cluster.leads(1)[..2] == [0, 0]);
+fn long_texts_are_accepted_over_quic() {
+    let (cluster, _channel) = Cluster::init(3, 1).serve();
     let (m, mut buffer) = (merchant(&cluster.deployment, 0), Vec::new());
     let tags = Tags::from_texts(&[("subject", SUBJECT)], &mut buffer).unwrap();
     let long = Pay { tags, ..pay(&m, "quic", 100) };
-    run(async {
-        let mut gateway = Gateway::open(&cluster.deployment).await;
-        gateway.write(&signed_pay(&m, &long, 1)).await;
-        let (_, body) = gateway.read().await.unwrap();
-        let (reply, parts) = OrderReply::decode_with_parts(&body).unwrap();
-        assert_eq!(reply.code, Code::InvalidField);
-        assert_eq!(FieldAtFault::of(parts).unwrap().0.as_str(), "tags");
-    });
-
-    let _api_server = cluster.deployment.api_server();
-    let (caller, expire) = (Caller::new(&cluster.deployment), now_ms() + 600_000);
-    let short = order(&json!({ "subject": "咖啡" }), expire);
-    becomes(&caller, "short", &short, "PAID");
-    let longer = order(&json!({ "subject": SUBJECT }), expire);
-    let detail = rejected(&caller, "long", &longer, "tags");
-    assert!(detail.contains("format level 6"), "{detail}");
-    assert!(rejected(&caller, "short/refunds/r", REFUND, "reason").contains("format level 6"));
-
-    cluster.upgrade(2);
-    cluster.upgrade(3);
-    retry_admin(&cluster, &["level", "raise"]);
-    wait_until("the level has risen", || {
-        let status = cluster.status(1);
-        status["shards"].as_array().unwrap().iter().all(|shard| shard["level"].as_u64() >= Some(6))
-    });
-    becomes(&caller, "short", &short, "PAID");
-    becomes(&caller, "long", &longer, "PAID");
-    becomes(&caller, "short/refunds/r", REFUND, "SUCCESS");
     let reason = text::encode(&"退".repeat(26), REASON_MAX).unwrap();
     let refund = Refund {
         mch_id: m.id,

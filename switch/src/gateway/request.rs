@@ -266,7 +266,6 @@ impl Context<'_> {
         if !self.connection.peer.is_api_server {
             return Err(Code::GatewayNotAllowed.into());
         }
-        self.server.cluster_view.level().check_service_accounts().map_err(|_| Code::NoRoute)?;
         let accounts = &self.server.service_accounts;
         let exchange = match self.waiter.kind {
             kind::OAUTH => Some(accounts.admit(&OAuthCode::decode(body)?)?),

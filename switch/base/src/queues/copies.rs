@@ -7,7 +7,6 @@
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::message::kind;
 
-use crate::engine::Level;
 use crate::engine::output::{Fields, ReplyBody};
 
 /// The copies of one request. At most one awaits its response.
@@ -16,24 +15,21 @@ pub struct Copies {
     sent: u32,
     /// The leader's term when the newest copy was sent.
     term: u64,
-    /// Whether the newest copy can execute only in `term`.
-    is_fenced: bool,
     /// The last term in which an abandoned copy can execute.
     live_until: Option<u64>,
 }
 
 impl Copies {
-    /// Records a copy for the leader of `term`. Returns the term that it carries, or 0.
-    pub fn send(&mut self, term: u64, level: Level) -> u64 {
+    /// Records a copy for the leader of `term`. It must carry that term, which *fences* it: no later
+    /// leader executes it.
+    pub fn send(&mut self, term: u64) {
         self.sent = self.sent.saturating_add(1);
-        (self.term, self.is_fenced) = (term, level.fences_forwards());
-        if self.is_fenced { term } else { 0 }
+        self.term = term;
     }
 
     /// Stops waiting for the newest copy, which may still be in transit.
     pub fn abandon(&mut self) {
-        let last_term = if self.is_fenced { self.term } else { u64::MAX };
-        self.live_until = self.live_until.max(Some(last_term));
+        self.live_until = self.live_until.max(Some(self.term));
     }
 
     /// Whether no copy was ever sent.
@@ -84,9 +80,9 @@ mod tests {
     #[test]
     fn what_an_earlier_leader_may_have_done_is_not_denied() {
         let (mut one, nothing) = (Copies::default(), OrderState::None);
-        one.send(1, Level::FIRST);
+        one.send(1);
         let mut two = one;
-        two.send(2, Level::FIRST);
+        two.send(2);
         for &code in Code::ALL {
             let leads = !matches!(code, Code::NotLeader | Code::NoLeader);
             let transient = matches!(code.wire(), 400..=599) || code == Code::Internal;
@@ -101,13 +97,11 @@ mod tests {
 
     #[test]
     fn a_rejection_is_final_only_once_abandoned_copies_are_fenced() {
-        for (level, next_term, is_final) in
-            [(Level::NEWEST, 6, true), (Level::NEWEST, 5, false), (Level::FIRST, 6, false)]
-        {
+        for (next_term, is_final) in [(6, true), (5, false)] {
             let mut copies = Copies::default();
-            copies.send(5, level);
+            copies.send(5);
             copies.abandon();
-            copies.send(next_term, Level::NEWEST);
+            copies.send(next_term);
             for (kind, code, state) in [
                 (kind::PAY, Code::MerchantNotActive, OrderState::None),
                 (kind::REFUND, Code::RefundExceedsPaid, OrderState::None),

@@ -1,8 +1,7 @@
 //! Forwards a provider's callback to the site that leads the payment's shard.
 //!
 //! A callback travels among the forwarded requests, with a kind that no gateway sends. It has no
-//! response: the caller watches the log for the result. Callbacks occur only from format level 3
-//! on, and every version with that level knows the kind.
+//! response: the caller watches the log for the result.
 
 use protocol::channel::{ChannelReply, kind};
 use protocol::message::PayerAmount;
@@ -16,7 +15,7 @@ use crate::queues::exchange::Item;
 
 /// The request kind of a callback. Its ticket names the operation.
 pub(super) const KIND: u8 = kind::CHARGE | kind::REPLY;
-/// The kind of a callback with a refund total. It is sent only from format level 9 on.
+/// The kind of a callback with a refund total.
 pub(super) const REFUND_KIND: u8 = kind::REFUND | kind::REPLY;
 
 impl Forwarder {

@@ -3,8 +3,8 @@
 //!
 //! Request: u64 ticket, u64 `auth_hash` (a hash of what the forwarding site knows of the merchant's
 //! keys, gateways and addresses), u32 wait (ms), u16 gateway, u16 body length, u8 kind, u8 flags
-//! (bit 0: a second signature was verified; bit 1, from format level 8: a u64 term follows), body
-//! as the gateway sent it. Sites reject unknown flags, so a change here needs a format level.
+//! (bit 0: a second signature was verified; bit 1: a u64 term follows), body as the gateway sent
+//! it. Sites reject unknown flags, so a change here needs a format level.
 //!
 //! Response: u64 ticket, u16 body length, u8 kind (the reply's), body as in
 //! docs/reference/quic-protocol.md.

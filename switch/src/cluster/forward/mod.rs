@@ -419,12 +419,6 @@ impl Forwarder {
             self.park(response.ticket, Rejection::by(from, &body), clock::mono_us());
             return Ok(());
         }
-        if body.code() == Code::InvalidField && parts.encoded().is_empty() {
-            // An older leader rejects a long-form text without naming its field, so name it here.
-            let mut held = self.pending.borrow_mut();
-            let field = held.get(response.ticket).and_then(|held| held.long_text_field());
-            body.set_cause(field, field.map(|_| format!("a text {}", ReplyBody::LONG_TEXT)));
-        }
         body.set_leader_hint(from);
         self.finish(response.ticket, body, parts);
         Ok(())
@@ -469,16 +463,6 @@ impl Forwarder {
 /// Decodes another site's response to a request of this kind. Its parts pass unchanged, even those
 /// that this version does not know.
 fn decode_response(kind: u8, body: &[u8]) -> Result<(ReplyBody, Parts<'_>), envelope::Malformed> {
-    // An older leader rejects every unknown kind in the form of a payment's response.
-    if matches!(
-        kind,
-        kind::AUTHORISE | kind::CAPTURE | kind::SHARE | kind::QUERY_SHARE | kind::LINK
-    ) && let Ok((OrderReply { code: Code::UnknownKind, .. }, parts)) =
-        OrderReply::decode_with_parts(body)
-    {
-        let waiter = Waiter { kind, ..Waiter::default() };
-        return Ok((Reply::rejection(waiter, Code::NoRoute, 0).body, parts));
-    }
     let read = if kind::has_refund_reply(kind) {
         RefundReply::decode_with_parts(body).map(|(fields, parts)| (Fields::Refund(fields), parts))
     } else {

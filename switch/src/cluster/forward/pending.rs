@@ -3,9 +3,6 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use protocol::message::{Pay, Refund, kind};
-use protocol::text::is_plain;
-
 use super::Incoming;
 use crate::engine::output::ReplyBody;
 use crate::queues::cluster_view::ClusterView;
@@ -46,20 +43,11 @@ pub struct PendingRequest {
 }
 
 impl PendingRequest {
-    /// The field in which a text has the [long form](protocol::text).
-    pub(super) fn long_text_field(&self) -> Option<&'static str> {
-        match self.incoming.waiter.kind {
-            kind::PAY => (!Pay::decode(&self.body).ok()?.tags.is_plain()).then_some("tags"),
-            kind::REFUND => {
-                (!is_plain(Refund::decode(&self.body).ok()?.reason)).then_some("reason")
-            }
-            _ => None,
-        }
-    }
-
-    /// Records a send to the shard's leader. Returns the term that this copy is tied to, or 0.
+    /// Records a send to the shard's leader. Returns the term that this copy is tied to.
     pub(super) fn next_copy(&mut self, view: &ClusterView) -> u64 {
-        self.copies.send(view.leader_of(self.incoming.shard).0, view.level())
+        let (term, _) = view.leader_of(self.incoming.shard);
+        self.copies.send(term);
+        term
     }
 
     /// Whether the response to the newest copy ends the request.

@@ -153,10 +153,7 @@ impl PeerCore {
     ) -> Result<(Traffic, u64), String> {
         let mut greeting = [0; HELLO_LEN];
         stream.read_exact(&mut greeting).await.map_err(|error| error.to_string())?;
-        let mut expected = self.hello_of(site);
-        if self.shared.cluster_view.allows_mixed_timing() {
-            expected = expected.with_timeout_of(&greeting);
-        }
+        let expected = self.hello_of(site).with_timeout_of(&greeting);
         expected.check(&greeting, kinds).map_err(|error| error.to_string())
     }
 

@@ -241,11 +241,6 @@ impl PeerCore {
             .check(&greeting, &[Traffic::Responses])
             .map_err(|error| (CloseCode::WrongSite.wire(), error.to_string()))?;
         self.check_log(site, log).await?;
-        if expected.election_us != hello.election_us {
-            // The peer has accepted our different timeout, so the format level allows that. This
-            // site's log may be too far behind to show it.
-            self.shared.cluster_view.allow_mixed_timing();
-        }
         Ok(Dialled { quic, urgent, bulk, snapshots, forwards, responses })
     }
 

@@ -49,8 +49,8 @@ pub enum HelloError {
     #[error("its [[sites]] list different initial voters: `voter` must be the same at every site")]
     Voters,
     #[error(
-        "its election timeout is {} ms: [replication] must be the same at every site; from format \
-         level 8 on, timeouts of up to 1600 ms may differ by a factor of two",
+        "its election timeout is {} ms: timeouts of up to 1600 ms may differ between sites by a \
+         factor of two, and longer ones must be the same",
         .0 / 1_000
     )]
     Timing(u32),

@@ -60,7 +60,7 @@ impl PeerCore {
         }
     }
 
-    /// Writes the tunnel's packets to a neighbour. Earlier versions grant no stream for them.
+    /// Writes the tunnel's packets to a neighbour.
     pub(super) async fn write_tunnel(&self, site: u8, route: &PeerRoute, quic: &quinn::Connection) {
         let Ok(stream) = quic.open_uni().await else { return };
         // It carries heartbeats, which must not wait for blocks. Fails only if the link is gone.

@@ -588,11 +588,10 @@ fn a_cut_link_is_relayed_until_it_is_back() {
 }
 
 #[test]
-fn different_timeouts_are_accepted_once_one_site_knows_the_format_level() {
+fn similar_timeouts_are_accepted() {
     let mut cluster = Cluster::new(2);
     cluster.configs[1].replication.round_trip_ms = 20;
     let (one, two) = (Node::start(cluster.config(1)), Node::start(cluster.config(2)));
-    one.shared.cluster_view.allow_mixed_timing();
     one.wait_connected();
     two.wait_connected();
 }

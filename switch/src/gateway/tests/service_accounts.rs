@@ -1,7 +1,6 @@
 //! Tests of which gateways may send requests about WeChat service accounts.
 
 use super::*;
-use crate::engine::Level;
 use protocol::message::{Detail, DomainToken, OAuthCode};
 
 fn requests() -> [Vec<u8>; 2] {
@@ -19,7 +18,7 @@ fn requests() -> [Vec<u8>; 2] {
 }
 
 #[test]
-fn only_an_http_server_is_served_and_only_from_level_13() {
+fn only_an_http_server_is_served() {
     with_site(async |site| {
         let other = site.registered(&[1]).await.remove(0);
         let [plain, server] = [false, true].map(|is_api_server| {
@@ -31,9 +30,6 @@ fn only_an_http_server_is_served_and_only_from_level_13() {
             assert!(site.handle(connection, &stream, request));
             take_reply(&stream).code
         };
-        site.server.cluster_view.publish_level(Level::known(12).unwrap());
-        assert_eq!(requests().map(|it| rejection(&server, &it)), [Code::NoRoute; 2]);
-        site.server.cluster_view.publish_level(Level::known(13).unwrap());
         assert_eq!(requests().map(|it| rejection(&plain, &it)), [Code::GatewayNotAllowed; 2]);
 
         let [exchange, lookup] = requests();

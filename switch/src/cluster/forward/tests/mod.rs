@@ -5,7 +5,6 @@ use protocol::id::ShortText;
 use protocol::money::Currency;
 
 use super::*;
-use crate::engine::Level;
 use crate::engine::input::{Evidence, Operation, OperationId};
 use crate::engine::merchant::Merchant;
 use crate::serve::testing::eventually_async;
@@ -314,23 +313,18 @@ fn a_resent_request_that_no_leader_accepts_ends_as_unknown() {
 }
 
 #[test]
-fn a_rejection_is_withheld_unless_the_copy_at_the_old_leader_is_fenced() {
-    for (level, term, code) in
-        [(Level::known(7).unwrap(), 0, Code::NoLeader), (Level::NEWEST, 5, Code::MerchantNotActive)]
-    {
-        with_sites(2, 1_000, |_cluster, sites, mut gateway| async move {
-            sites[0].cluster_view.publish_level(level);
-            let merchant = sites[0].with_key(1);
-            sites.iter().for_each(|site| site.put_merchant(&merchant));
-            sites.iter().for_each(|site| site.set_leader_in(2, 5));
-            (sites[0].worker().mode, sites[1].worker().mode) = (Mode::Suspended, Mode::Hold);
-            gateway.pay(1, 1, 30_000).await;
-            sites[1].await_requests(1).await;
-            assert_eq!(sites[1].worker().term, term);
-            sites[0].set_leader_in(1, 6);
-            assert_eq!(gateway.response().await.1, code);
-        });
-    }
+fn a_rejection_is_passed_on_because_the_copy_at_the_old_leader_is_fenced() {
+    with_sites(2, 1_000, |_cluster, sites, mut gateway| async move {
+        let merchant = sites[0].with_key(1);
+        sites.iter().for_each(|site| site.put_merchant(&merchant));
+        sites.iter().for_each(|site| site.set_leader_in(2, 5));
+        (sites[0].worker().mode, sites[1].worker().mode) = (Mode::Suspended, Mode::Hold);
+        gateway.pay(1, 1, 30_000).await;
+        sites[1].await_requests(1).await;
+        assert_eq!(sites[1].worker().term, 5);
+        sites[0].set_leader_in(1, 6);
+        assert_eq!(gateway.response().await.1, Code::MerchantNotActive);
+    });
 }
 
 #[test]
@@ -662,23 +656,4 @@ fn an_unreadable_response_does_not_affect_the_others() {
             "the second has its response"
         );
     });
-}
-
-#[test]
-fn a_request_that_a_released_leader_does_not_know_has_no_route() {
-    for (form, code, expected) in [
-        (kind::PAY, Code::UnknownKind, Code::NoRoute),
-        (kind::PAY, Code::NotLeader, Code::NotLeader),
-        (kind::SHARE, Code::WindowClosed, Code::WindowClosed),
-    ] {
-        let mut body = Vec::new();
-        Reply::rejection(Waiter { kind: form, ..Waiter::default() }, code, 0)
-            .body
-            .encode(&mut body);
-        let Ok((read, _)) = decode_response(kind::SHARE, &body) else { panic!("{code:?}") };
-        assert!(matches!(read.fields, Fields::Refund(it) if it.code == expected), "{code:?}");
-        for kind in [kind::AUTHORISE, kind::CAPTURE].into_iter().filter(|_| form == kind::PAY) {
-            assert!(decode_response(kind, &body).is_ok_and(|(read, _)| read.code() == expected));
-        }
-    }
 }

@@ -19,7 +19,7 @@ const MAGIC: [u8; 4] = *b"PSLV";
 const GREETING_LEN: usize = 16;
 const GOODBYE: u8 = b'G';
 const BEAT: u8 = 0;
-/// A heartbeat that the other site echoes, to measure the link. Versions up to 0.5.0 do not echo.
+/// A heartbeat that the other site echoes, to measure the link.
 const PROBE: u8 = b'P';
 const BEAT_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for connecting and greeting.
