@@ -200,14 +200,10 @@ fn charge(deployment: &Deployment, id: &str, code: &'static [u8]) -> (Code, Orde
 }
 
 #[test]
-fn over_the_data_of_the_first_release_the_provider_works_once_the_level_has_risen() {
+fn the_provider_works_over_the_data_of_the_first_release() {
     let world = World::over(crate::released::released("level-1.tar.gz"), "");
     let (deployment, _switch) = (&world.deployment, world.serve());
-    let name = || deployment.admin(&["account", "*", "wechatpay", &world.wallet.account(0)]);
-    assert!(text(&name()).contains("needs format level 3"), "{}", text(&name()));
-    assert_eq!(charge(deployment, "till-1", b"134567890123456789").0, Code::NoRoute);
-    done(&deployment.admin(&["level", "raise"]));
-    done(&name());
+    done(&deployment.admin(&["account", "*", "wechatpay", &world.wallet.account(0)]));
     assert_eq!(charge(deployment, "till-1", b"134567890123456789"), (Code::Ok, OrderState::Paid));
 }
 
@@ -234,17 +230,16 @@ fn charge_anywhere(cluster: &Cluster, id: &str) -> (Code, OrderState) {
     })
 }
 
-/// Three sites with logs of the first level. They run the last release.
+/// Three sites that run the last release.
 pub(crate) fn released_cluster() -> Cluster {
     let earlier = tests::last_release();
     let cluster = Cluster::of(Setup { earlier, founders: 3, merchants: 12, ..Setup::default() });
-    cluster.deployment.set("log.first_level", 1);
     cluster.with_fast_failback()
 }
 
 #[test]
 #[ignore = "slow: .ci/run tests"]
-fn three_upgraded_sites_get_the_provider_under_load_and_it_works_once_the_level_has_risen() {
+fn three_upgraded_sites_get_the_provider_under_load() {
     let (mut cluster, _channel) = released_cluster().serve();
     let [dir, gateway, acks] =
         ["", "gateway.toml", "acks"].map(|name| cluster.deployment.path(name));
@@ -265,15 +260,7 @@ fn three_upgraded_sites_get_the_provider_under_load_and_it_works_once_the_level_
         });
     }
     wait_for_balanced_leaders(&cluster, 1);
-    let mchid = wallet.account(0);
-    let name = ["account", "*", "wechatpay", &mchid];
-    wait_until("the account is rejected for the level", || {
-        text(&cluster.deployment.admin(&name)).contains("needs format level 3")
-    });
-    assert_eq!(charge_anywhere(&cluster, "till-1").0, Code::NoRoute);
-
-    retry_admin(&cluster, &["level", "raise"]);
-    retry_admin(&cluster, &name);
+    retry_admin(&cluster, &["account", "*", "wechatpay", &wallet.account(0)]);
     assert_eq!(charge_anywhere(&cluster, "till-1"), (Code::Ok, OrderState::Paid));
     wait_for_load(&cluster);
     load.signal("INT");

@@ -487,8 +487,8 @@ impl PeerCore {
                     self.deliver(from, link, traffic, bytes).await;
                 }
             }
-            // Only a packet that spans reads counts as snapshot progress, because earlier versions
-            // also send small periodic packets on this stream.
+            // Only a packet that spans reads counts as snapshot progress, because small packets
+            // on this stream do not show that a chunk is in transit.
             if traffic == Traffic::Snapshots && packets.is_partial() {
                 self.shared.cluster_view.route(from).inspect(|it| it.note_snapshot_progress());
             }
