@@ -96,7 +96,11 @@ long_drill() { # NAME
     wechatpay | wechat-global* | alipay | unionpay | wallet-down) "${run[@]}" --rate 5000 ;;
     # An election after a stall of the machine would fail these.
     drain-site | rolling-restart | transfer-storm) "${run[@]}" --quick --round-trip 40 ;;
-    upgrade) "${run[@]}" --quick --round-trip 40 --from "${PAYSWITCH_TEST_RELEASED:-$programs/payswitch}" ;;
+    upgrade)
+      run+=(--quick --round-trip 40 --from "${PAYSWITCH_TEST_RELEASED:-$programs/payswitch}")
+      # Only the last release can begin a log at level 13.
+      { [ -z "${PAYSWITCH_TEST_RELEASED:-}" ] || "${run[@]}" --from-level 13; } && "${run[@]}"
+      ;;
     slow-disk) "${run[@]}" --quick || jq -er '.ended // "" | select(startswith("slow-disk needs root")) | "Left out: " + .' "$json" ;;
     *) "${run[@]}" --quick ;;
   esac

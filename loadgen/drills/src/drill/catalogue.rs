@@ -269,8 +269,8 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Drill> {
  Each(Action::Restart), handover()),
         drill(["upgrade", "rolling upgrade from an earlier version (--from); one site is rolled \
          back and upgraded again; then the format level is raised, and a site is restarted",
- "the leadership transfers; the effect of raising the format level. From level 9 on, no sale may fail"],
- Upgrade, Targets { losses: Some(LossGoal::Upgrade), ..no_failure() }),
+ "the leadership transfers; the effect of raising the format level"],
+ Upgrade, handover()),
         drill(["double-failure", "a site is killed and catches up, then the next is killed",
  "both failovers; catch-up time"],
  Twice(Action::Kill), catches_up(crash(100.0, 250.0))),
@@ -454,6 +454,8 @@ fn apply_args(mut drill: Drill, args: &DrillArgs) -> Drill {
     }
     if let Some(earlier) = &mut drill.needs.earlier {
         *earlier = args.from.clone().unwrap_or_default();
+        let settings = args.from_level.into_iter().flat_map(super::scenarios::upgrade::settings);
+        drill.needs.settings.extend(settings);
     }
     if let Sequence::Steady(length) = &mut drill.sequence {
         let usual = match (args.quick, args.is_all()) {

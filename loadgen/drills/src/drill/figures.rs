@@ -14,7 +14,7 @@ mod verdicts;
 
 use super::DrillArgs;
 use super::catalogue::Drill;
-use super::losses::{LossGoal, Losses};
+use super::losses::Losses;
 use super::preparation::Prepared;
 use super::targets::Targets;
 use loadgen_audit::Audit;
@@ -250,11 +250,6 @@ impl Report {
         let kept = self.repetitions.iter_mut().filter(|one| one.timeline.is_some());
         let mildest = kept.min_by(|a, b| worst_ms(a).total_cmp(&worst_ms(b)));
         mildest.into_iter().for_each(|one| one.timeline = None);
-    }
-
-    /// Replaces the catalogue's goal for failed sales.
-    pub(super) fn set_loss_goal(&mut self, goal: LossGoal) {
-        self.wanted.losses = Some(goal);
     }
 
     /// Records the version of the switch under test.

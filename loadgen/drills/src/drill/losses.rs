@@ -18,9 +18,6 @@ use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// From this format level (version of the log's records) on, sites hand over their wallet payments
-/// in flight.
-const HANDOVER_LEVEL: u16 = 9;
 /// A failing leader may still accept payments for this long: the longest pause that a crash drill
 /// allows.
 const FAILOVER: Duration = Duration::from_millis(500);
@@ -32,25 +29,16 @@ pub(super) enum LossGoal {
     Handover,
     /// Cards and barcodes that were in flight at the failed site.
     Crash,
-    /// QR orders and barcodes until the format level rises, if it was below [`HANDOVER_LEVEL`].
-    Upgrade,
     /// Any. The site fails gradually or repeatedly, so losses are only reported.
     Degraded,
 }
 
 impl LossGoal {
-    /// The goal for a cluster that begins at this format level.
-    pub(super) fn at_level(self, level: Option<u16>) -> Self {
-        let hands_over = level.is_none_or(|level| level >= HANDOVER_LEVEL);
-        if self == Self::Upgrade && hands_over { Self::Handover } else { self }
-    }
-
     /// The losses that fail the drill.
     pub(super) const fn forbidden(self) -> Option<&'static str> {
         match self {
             Self::Handover => Some("failed sales"),
             Self::Crash => Some("failed sales (except cards and barcodes in flight)"),
-            Self::Upgrade => Some("failed sales (except QR orders and barcodes at the old level)"),
             Self::Degraded => None,
         }
     }
@@ -58,7 +46,7 @@ impl LossGoal {
     /// With fewer payments in flight at the slow providers, a repetition proves nothing.
     pub(super) const fn in_flight_min(self) -> u64 {
         match self {
-            Self::Handover | Self::Upgrade => 100,
+            Self::Handover => 100,
             Self::Crash | Self::Degraded => 1,
         }
     }
@@ -66,10 +54,6 @@ impl LossGoal {
     fn allows(self, payment: &Payment, faults: &[Fault]) -> bool {
         match (self, payment.method) {
             (Self::Crash, Method::Card | Method::Micropay) => payment.was_hit_by_crash(faults),
-            (Self::Upgrade, Method::QrCode | Method::Micropay) => {
-                // The rise of the format level is the only step that is recorded with site 0.
-                faults.iter().any(|fault| fault.site == 0 && payment.begun < fault.at)
-            }
             _ => self == Self::Degraded,
         }
     }

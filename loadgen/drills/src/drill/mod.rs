@@ -130,6 +130,9 @@ pub struct DrillArgs {
     /// The binary `payswitch` of an earlier version, which all sites run at first (upgrade).
     #[arg(long, value_name = "PAYSWITCH", conflicts_with = "plan")]
     from: Option<PathBuf>,
+    /// The format level at which that version creates the cluster (upgrade). Default: its newest.
+    #[arg(long, value_name = "LEVEL", requires = "from", value_parser = clap::value_parser!(u16).range(13..))]
+    from_level: Option<u16>,
     /// The sites' `replication.round_trip_ms`. Raise it if a busy machine causes elections.
     #[arg(long, value_name = "MS", conflicts_with = "plan", value_parser = whole::<u16>(MILLIS, 1..=200))]
     round_trip: Option<u16>,
@@ -443,16 +446,16 @@ async fn run_load(
         stage.await_final(stop).await?;
         return stage.requery_all(stop).await;
     }
-    let mut drill = drill.clone();
-    if let Some(goal) = &mut drill.targets.losses {
+    if drill.targets.losses.is_some() {
         slow_providers::warm_up(stage, stop).await?;
-        *goal = goal.at_level(stage.deployment.levels().await.into_iter().max());
-        report.set_loss_goal(*goal);
+    }
+    if let (Sequence::Upgrade, Some(level)) = (&drill.sequence, args.from_level) {
+        scenarios::upgrade::check_first_level(&stage.deployment, level).await?;
     }
     if matches!(drill.sequence, Sequence::Steady(_)) {
         slow_providers::await_balance(stage).await?;
     }
-    repeat(stage, &drill, args, report, stop).await?;
+    repeat(stage, drill, args, report, stop).await?;
     stage.requery_all(stop).await
 }
 

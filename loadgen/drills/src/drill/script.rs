@@ -31,7 +31,7 @@ const LEAD_IN_SPREAD_MS: u64 = 1_000;
 /// Minimum load after the last fault, so that the recovery can be measured.
 const TAIL: Duration = Duration::from_millis(1_500);
 /// Longest wait for stable leaders, or for a site to catch up.
-const RECOVERY_MAX: Duration = Duration::from_secs(20);
+pub(super) const RECOVERY_MAX: Duration = Duration::from_secs(20);
 /// Longest wait for a site to lead again. After a stalled write a site declines to lead for 5 s,
 /// after the next for 10 s, then for 20 s.
 pub(super) const FAILBACK_MAX: Duration = Duration::from_secs(30);

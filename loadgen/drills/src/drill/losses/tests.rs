@@ -1,4 +1,4 @@
-use super::LossGoal::{Crash, Degraded, Handover, Upgrade};
+use super::LossGoal::{Crash, Degraded, Handover};
 use super::*;
 use Method::{Card, Micropay, QrCode, Wallet};
 use std::sync::LazyLock;
@@ -59,14 +59,4 @@ fn each_goal_allows_only_its_own_losses() {
     }
     let twice = [fault(1, 2_000), fault(2, 5_200)];
     assert_eq!(allowed(Crash, &twice, 0, 4_500), [true, false, true, false]);
-    let upgrade = [fault(1, 2_000), fault(0, 6_000), fault(1, 9_000)];
-    assert_eq!(allowed(Upgrade, &upgrade, 0, 1_500), [false, true, true, false]);
-    assert_eq!(allowed(Upgrade, &upgrade, 0, 8_500), [false; 4]);
-}
-
-#[test]
-fn only_an_upgrade_from_before_level_9_may_fail_wallet_sales() {
-    let goals = [Some(8), Some(9), Some(10), None].map(|level| Upgrade.at_level(level));
-    assert_eq!(goals, [Upgrade, Handover, Handover, Handover]);
-    assert_eq!(Crash.at_level(Some(10)), Crash);
 }

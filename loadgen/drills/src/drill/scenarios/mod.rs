@@ -14,6 +14,6 @@ pub(super) mod risk;
 pub(super) mod slow_providers;
 pub(super) mod steady;
 pub(super) mod two_acquirers;
-mod upgrade;
+pub(super) mod upgrade;
 pub(super) mod wallet_down;
 pub(super) mod wechat_global;
