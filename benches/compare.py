@@ -236,7 +236,7 @@ def arguments() -> argparse.Namespace:
 def main() -> None:
     args = arguments()
     if args.without_sha:
-        # All programs inherit it. 0.4.0 and earlier versions ignore it.
+        # All programs inherit it.
         os.environ["OPENSSL_ia32cap"] = "~0:~0x20000000"
     setups = [
         Setup(build / "payswitch", args.loadgen, args.sites, port_base=args.port_base)

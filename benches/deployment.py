@@ -184,9 +184,8 @@ class Cell:
         return dict(json.loads(path.read_text()))
 
     def paid(self) -> int:
-        """The sales that it completed. Up to 0.5.0, loadgen reports only first responses."""
-        result = self.result()
-        return int(result["sales"]["completed"] if "sales" in result else result["by_state"].get("PAID", 0))
+        """The sales that it completed."""
+        return int(self.result()["sales"]["completed"])
 
     def wait_for_books(self, payments: float) -> None:
         wait_until("the books", lambda: min(self.metric("books_lines_total")) >= payments)

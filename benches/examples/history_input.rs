@@ -6,8 +6,7 @@
 //! checkpoint of every shard. The switch's own engine applies the payments and its own history
 //! stores them. To the site, the result looks like a snapshot from another site. No log or channel
 //! has these payments, so the deployment cannot be audited afterwards. Their keys are merged into
-//! generations of `history.generation_keys`, if the site's format level has generations, and
-//! folded beyond `history.filter_mib`.
+//! generations of `history.generation_keys`, and folded beyond `history.filter_mib`.
 
 use std::error::Error;
 use std::ops::ControlFlow;
@@ -50,12 +49,8 @@ fn main() -> Result<()> {
         .with_filter_mib(config.history.filter_mib);
     let history = &opening.finish(config.cluster, config.history.generation_keys)?;
     let mut shards = Shard::restore_all(config)?;
-    if shards.iter().any(|shard| shard.engine.level().has_generations()) {
-        history.allow_generations();
-    }
-    if shards.iter().any(|shard| shard.engine.level().folds_history()) {
-        history.allow_folding();
-    }
+    history.allow_generations();
+    history.allow_folding();
     let half = shards.len().div_ceil(2);
     std::thread::scope(|scope| {
         let fill = |shards: &mut [Shard]| -> Result<()> {

@@ -148,7 +148,7 @@ class Refund:
 
     def count(self, copies: int, unresolved: int) -> None:
         self.record.copies += copies
-        # After a rollback, 0.5.0 may have resolved a copy that is still among the errors.
+        # A stored record may count a copy as resolved that is still among the errors.
         self.record.unresolved = max(0, self.record.unresolved + unresolved)
         self.save()
 

@@ -29,7 +29,7 @@ class Record:
 
 
 class ServerErrors:
-    """Those of one charge or refund. They have their own key: 0.5.0 rejects unknown fields."""
+    """Those of one charge or refund. They have their own key in the store."""
 
     def __init__(self, terminal: Terminal, key: str) -> None:
         self.terminal, self.key = terminal, f"500:{key}"

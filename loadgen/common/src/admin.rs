@@ -65,8 +65,7 @@ pub struct LogStatus {
 /// A site's replica of one shard.
 #[derive(Clone, Debug, Deserialize)]
 pub struct ShardStatus {
-    /// The format level, or 0 if the site does not report it.
-    #[serde(default)]
+    /// The format level.
     pub level: u16,
     /// The shard ID.
     pub shard: u16,

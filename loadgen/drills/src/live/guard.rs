@@ -222,7 +222,7 @@ impl Guard {
                     Some(_) => {
                         format!("channel {name} is connected to something else than this drill")
                     }
-                    None => format!("channel {name} is not native, or the site needs an upgrade"),
+                    None => format!("channel {name} is not native"),
                 });
             }
         }

@@ -24,7 +24,7 @@ const PORT: u16 = 18;
 /// The most that a session may refund of one payment, in minor units.
 const REFUND_LIMIT: i64 = 5_000_000;
 
-/// Sets `checkout.portal_key`, which a sandbox from an earlier release lacks too.
+/// Sets `checkout.portal_key`, unless a resumed sandbox has it.
 pub(super) fn enable(deployment: &Deployment) -> Result<(), Failure> {
     let config = deployment.read("http.toml")?;
     if config.contains("portal_key") {

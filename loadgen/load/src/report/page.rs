@@ -40,7 +40,7 @@ pub struct ReportArgs {
     files: Vec<PathBuf>,
     /// The output file: .html for a report, or .svg for a plot of p99 against load. A plot takes
     /// any number of runs or overload sweeps, and has a line for each --label.
-    #[arg(long, visible_alias = "html")]
+    #[arg(long)]
     out: PathBuf,
     /// Summarise two drills instead of comparing them.
     #[arg(long)]

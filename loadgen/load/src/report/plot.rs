@@ -66,7 +66,7 @@ impl Point {
 
     fn of(run: &Value) -> Result<Self, &'static str> {
         let rate = run["offered_rate"].as_f64().filter(|rate| (1e-3..1e9).contains(rate));
-        // Results of 0.5.0 and earlier have only first responses.
+        // A saved result may have only first responses.
         let latency = run.get("outcome_latency_us").unwrap_or(&run["latency_us"]);
         let (Some(rate), Some(p99)) = (rate, latency.get("p99")) else {
             return Err("it is not a result of `run` or `sustain`");

@@ -20,7 +20,7 @@ pub const PROFILES: [(&str, &str); 3] = [
     ("ebcdic", include_str!("../../../../docs/cards/ebcdic.toml")),
 ];
 
-/// The tables that a channel with `authorise_max_h` needs. Earlier releases reject them.
+/// The tables that a channel with `authorise_max_h` needs.
 const AUTHORISE: &str = include_str!("../../../../docs/cards/authorise.toml");
 /// The meaning of this host's response codes. It is appended to a profile's last table.
 const CODES: &str = r#"

@@ -26,7 +26,6 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
         KeySet::begin(config, &(with_v2(&file) + &global_entries), "Simulated WeChat Pay CA")?;
     let keys = keys_file([&merchant, &partner], &appids, &public_id);
     set.write("channels/wechat.toml", &keys)?;
-    // A separate file, because upgrade drills give the other one to releases without API v2.
     set.write(
         "channels/wechat-v2.toml",
         &format!("server_ip = \"127.0.0.1\"\n{}", with_v2(&keys)),

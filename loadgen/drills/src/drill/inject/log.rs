@@ -19,8 +19,8 @@ const PIECE: u64 = 1 << 20;
 const TORN: &[u8] = b"PSBT half a header";
 /// The switch logs this when it truncates a torn tail.
 const TRUNCATED: &str = "a torn tail of ";
-/// The switch logs one of these, by version, when it starts with an incomplete history.
-const INCOMPLETE: [&str; 2] = ["lacks settled", "lacks final"];
+/// The switch logs this when it starts with an incomplete history.
+const INCOMPLETE: &str = "lacks final";
 /// The switch's exit code when it rejects its log.
 const REJECTED: Option<i32> = Some(2);
 
@@ -95,7 +95,7 @@ impl Script<'_> {
         }
         let printed = self.stage.output(site);
         let logged = printed.get(before..).unwrap_or_default();
-        if !INCOMPLETE.iter().any(|text| logged.contains(text)) {
+        if !logged.contains(INCOMPLETE) {
             let text = format_args!("site {site} had no history to lose: raise --history");
             return Err(Failure::new(Exit::Invalid, text));
         }

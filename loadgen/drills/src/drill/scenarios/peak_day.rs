@@ -19,7 +19,6 @@ use loadgen_load::plan::Mix;
 use loadgen_simulators::wechatpay::KIND as WECHAT;
 use protocol::id::MchId;
 use serde::Serialize;
-use std::process::Command;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -34,7 +33,6 @@ const CORES_MAX: usize = 4;
 const CHARGES_SHARE: f64 = 0.75;
 const OVERLOAD: f64 = 3.0;
 const SLOW_S: f64 = 2.0;
-const RATE_KEY: &str = "charges_per_second";
 /// Alipay closes an abandoned order two minutes after its expiry.
 const OPEN_MAX: Duration = Duration::from_secs(300);
 
@@ -120,7 +118,7 @@ impl Scale {
         vec![
             key("wechat", "connections", 2 * self.connections),
             key("wechat-code", "connections", self.connections),
-            key("alipay-code", RATE_KEY, self.capacity as u32),
+            key("alipay-code", "charges_per_second", self.capacity as u32),
             (rule.to_owned(), own),
         ]
     }
@@ -160,15 +158,7 @@ fn signatures_per_second() -> Result<f64, Failure> {
 
 pub(crate) fn configure(deployment: &Deployment) -> Result<(), Failure> {
     deployment.set_nice(super::slow_providers::SITE_NICE);
-    peak::configure(deployment)?;
-    let mut check = Command::new(&deployment.payswitch);
-    let checked = check.args(["check", "--config"]).arg(deployment.site_file(1)).output();
-    let checked = checked.map_err(Failure::environment)?;
-    if checked.status.success() || !String::from_utf8_lossy(&checked.stderr).contains(RATE_KEY) {
-        return Ok(());
-    }
-    println!("   this payswitch does not know `{RATE_KEY}`, and runs without a configured rate");
-    deployment.configure(RATE_KEY, &format!("# {RATE_KEY}"))
+    peak::configure(deployment)
 }
 
 /// The drill's result.

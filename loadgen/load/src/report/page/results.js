@@ -20,7 +20,7 @@ const admitted = (run) => (run.refused || run.not_sent ? run.latency_admitted_us
 /** @param {Json} run */
 const failedOf = ({ errors, refused = 0, unanswered = 0, not_sent: unsent = 0 }) =>
   errors ?? refused + unanswered + unsent;
-/** What goals use. Results of 0.5.0 and earlier have only first responses. @param {Json} run */
+/** What goals use. A saved result may have only first responses. @param {Json} run */
 const outcomeLatency = (run) => run.outcome_latency_us ?? run.latency_us;
 /** @param {Json} run */
 const servedRate = (run) => run.served_rate ?? run.achieved_rate;
@@ -37,7 +37,7 @@ function generatorBadge({ generator: { valid, reason, own_lateness_us: late } = 
     detail: reason ?? (valid ? `send delay p99 ${time(late?.p99)}` : "") };
 }
 
-/** Absent from the results of drills and of earlier versions. @param {Json} run @returns {Badge[]} */
+/** Absent from some results, such as those of drills. @param {Json} run @returns {Badge[]} */
 function sustainedBadges({ sustained }) {
   if (!sustained) return [];
   const [subject, detail] = ["Rate", sustained.reason];
@@ -306,7 +306,7 @@ const slowest = (search) => confirmations(search).map((step) => outcomeLatency(s
  * @returns {string | undefined}
  */
 function unanswered({ rate, ended, generator_limited: limited, sites_full: full }) {
-  // Other versions do not say how it ended.
+  // A saved result may not say how it ended.
   return rate != null ? undefined : {
     generator_limited: "the generator was the bottleneck twice, not the switch",
     sites_full: "the sites ran out of space for payments",
@@ -359,7 +359,7 @@ function overLoad(title, lines) {
 function searchPage(search) {
   const [rate, of] = [found(search), slowest(search)];
   const row = ({ rate: offered, report, reason, kept, confirmation, inconclusive }) => {
-    // Results of 0.3.0 and earlier have only the reason.
+    // A saved result may have only the reason.
     const silent = inconclusive ?? ["generator", "the sites are full"].includes(reason);
     return [number(count(offered)), number(count(servedRate(report))),
       ...["p50", "p99", "max"].map((key) => number(time(percentile(outcomeLatency(report), key)))),
