@@ -1,8 +1,8 @@
 //! Free texts: tags and refunds' reasons, in any script (`docs/reference/quic-protocol.md`).
 //!
 //! On the wire a free text is UTF-8 without `&` and `=`, in which `%XX` stands for a byte. Its
-//! *plain* form escapes all but printable ASCII, and every version of the switch takes it. Its
-//! *long* form escapes only `%`, `&` and `=`, and needs format level 6. [`encode`] chooses the plain
+//! *plain* form escapes all but printable ASCII. Its
+//! *long* form escapes only `%`, `&` and `=`. [`encode`] chooses the plain
 //! form wherever it fits, so that a text's fingerprint and signature do not depend on the version.
 
 use std::borrow::Cow;

@@ -73,8 +73,7 @@ impl Signer {
     }
 
     /// Marks queries as made for a report, so that they do not count towards the merchant's
-    /// `query_per_minute`. Sites ignore this unless the gateway's entry has `front`, and so do
-    /// those of version 0.8.0 and older.
+    /// `query_per_minute`. Sites ignore this unless the gateway's entry has `front`.
     #[must_use]
     pub fn for_report(mut self) -> Self {
         self.is_for_report = true;

@@ -22,9 +22,6 @@ wire_enum! {
 }
 
 /// Marks a pay, query or close as part of the hosted checkout ([`part::CHECKOUT`]).
-///
-/// Sites of earlier versions ignore this part. Send a payer's request only after receiving a
-/// [`Profile`], which proves that the cluster has no such site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkout {
     /// On whose behalf the request is sent.

@@ -42,7 +42,7 @@ pub struct Caller(pub IpAddr);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Watch;
 
-/// A [`Watch`] that may last longer than a payment's wait. Version 0.3.0 reads it as a plain one.
+/// A [`Watch`] that may last longer than a payment's wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LongPoll {
     /// How long the site may hold the query, milliseconds. It replaces the query's own wait.

@@ -102,7 +102,7 @@ impl<'a> Tags<'a> {
         self.pairs().map(|(name, value)| (text::decode(name), text::decode(value)))
     }
 
-    /// Whether all texts have the plain form, which every version of the switch takes.
+    /// Whether all texts have the plain form.
     pub fn is_plain(&self) -> bool {
         self.pairs().all(|(name, value)| is_plain(name) && is_plain(value))
     }

@@ -166,7 +166,7 @@ impl DeliveryAttempt {
         self.encode_ping_with_cause(None, out);
     }
 
-    /// As [`Self::encode_ping`]. Earlier versions ignore the cause.
+    /// As [`Self::encode_ping`], followed by the cause.
     pub fn encode_ping_with_cause(&self, cause: Option<DeliveryCause>, out: &mut Vec<u8>) {
         Ping { token: 0 }.encode(out);
         put_part(out, part::DELIVERY, |out| {
