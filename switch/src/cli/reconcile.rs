@@ -115,14 +115,6 @@ pub(super) fn run(
     if args.site.is_some() || args.accept && args.dir.is_none() && args.keep.is_none() {
         return remote::run(out, &config?, args);
     }
-    run_local(out, config, args)
-}
-
-fn run_local(
-    out: &mut impl Write,
-    config: Result<PathBuf, Failure>,
-    args: &ReconcileArgs,
-) -> Result<(), Failure> {
     let config = match config {
         Err(_) if args.dir.is_some() => None,
         path => Some(load(&path?, args)?),
@@ -286,7 +278,7 @@ impl Job<'_> {
         most_urgent(exits)
     }
 
-    /// Accepts a day's differences in this host's files only.
+    /// Accepts a day's differences in the folder of `--keep`, which no site shares.
     fn accept(
         &self,
         out: &mut impl Write,

@@ -85,12 +85,12 @@ mod long {
 
 /// The timer's key is `certs/bills.key`, the viewer's key that scheduled reconciliations use.
 #[test]
-fn a_site_without_a_staff_key_accepts_locally_and_reconciles_with_the_timers_key() {
+fn a_viewer_accepts_nothing_and_a_site_without_a_staff_key_reconciles_with_the_timers_key() {
     let deployment = Deployment::init(2);
     let _site = deployment.serve();
     fails(&reconcile_sample(&deployment, 1), 1, "only_there");
     let run = |who, options| deployment.run_as(1, who, &sample_day(options));
-    fails(&run("viewer", "--accept --note local"), 0, "accepted at this site only");
+    fails(&run("viewer", "--accept --note reviewed"), 2, "wrong_role");
     fs::remove_file(deployment.file("certs/admin.key")).unwrap();
     fails(&run("admin-2", "--site 1"), 2, "bills.viewer.payswitch");
     for kind in ["pem", "key"] {
@@ -98,7 +98,7 @@ fn a_site_without_a_staff_key_accepts_locally_and_reconciles_with_the_timers_key
             ["viewer", "bills"].map(|it| deployment.file(&format!("certs/{it}.{kind}")));
         fs::copy(from, to).unwrap();
     }
-    fails(&run("admin-2", "--site 1"), 0, "Accepted.");
+    fails(&run("admin-2", "--site 1"), 1, "Not accepted.");
 }
 
 fn accept_and_restore(meanwhile: fn(&Deployment)) {
@@ -144,21 +144,6 @@ fn an_acceptance_applies_at_every_site_and_a_bill_counts_once() {
 
     cluster.kill(3);
     fails(&cluster.deployment.run_as(1, "viewer", export), 3, "site 3 did not respond");
-}
-
-#[test]
-fn before_level_9_there_is_no_finance_role_and_acceptances_stay_local() {
-    let deployment = Deployment::init(2);
-    deployment.set("log.first_level", 8);
-    let _site = deployment.serve();
-    let run = |line: &str| deployment.run_as(1, "admin", line);
-    fails(&run("admin staff set admin-2 --role finance"), 1, "level 9");
-    fails(&reconcile_sample(&deployment, 1), 1, "only_there");
-    done(&run(&sample_day("--accept --note local")));
-    assert!(done(&reconcile_sample(&deployment, 1)).contains("Accepted by admin: local"));
-    done(&run("admin level raise"));
-    done(&run(&sample_day(&format!("--accept --note {NOTE}"))));
-    changes_have_the_acceptance(&deployment, 1);
 }
 
 #[test]

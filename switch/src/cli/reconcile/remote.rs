@@ -3,11 +3,11 @@
 use super::{ReconcileArgs, show};
 use crate::admin::api::{
     AcceptBillRequest, BillDetails, BillFinding, BillId, BillState, Done, ReconcileRequest,
-    ReconcileRun, StaffList,
+    ReconcileRun,
 };
 use crate::admin::client::{Client, ClientError};
 use crate::bills::Accounts;
-use crate::cli::{Exit, Failure, check_write, print, print_err};
+use crate::cli::{Exit, Failure, check_write, print};
 use crate::config::{AdminView, Config};
 use std::io::Write;
 use std::path::Path;
@@ -27,11 +27,7 @@ pub(super) fn run(
     if args.cert.is_some() {
         (view.admin.admin_cert, view.admin.admin_key) = (args.cert.clone(), args.key.clone());
     }
-    let is_at_site = args.site.is_none() && view.this_site.is_some();
-    let client = match Client::from_view(&view) {
-        Err(error) if is_at_site => return accept_locally(out, config, args, &error),
-        client => client?,
-    };
+    let client = Client::from_view(&view)?;
     // Only a site's host has the keys files, which map an app_id to its seller.
     let accounts = Config::load(config).map(|it| Accounts::of(&it)).unwrap_or_default();
     let scope = accounts.named(layout, name).map_err(|why| Failure::new(Exit::Usage, why))?.scope;
@@ -44,13 +40,8 @@ pub(super) fn run(
         reconcile(&client, &id)?;
         return report(out, &client, &id, args.json);
     };
-    match accept(&client, id, note) {
-        Ok(differences) => show::acceptance(out, &scope, day, differences, args.json),
-        Err(error) if is_at_site && allows_local(&client, &error) => {
-            accept_locally(out, config, args, &error)
-        }
-        Err(error) => Err(failure(error)),
-    }
+    let differences = accept(&client, id, note).map_err(failure)?;
+    show::acceptance(out, &scope, day, differences, args.json)
 }
 
 /// Returns the number of differences.
@@ -58,30 +49,6 @@ fn accept(client: &Client, id: BillId, note: String) -> Result<u64, ClientError>
     let result = client.get::<BillDetails>(&id.report_path())?.result;
     let request = AcceptBillRequest { id, fingerprint: result.fingerprint, note };
     client.post::<Done>("/v1/bills/accept", &request).map(|_| result.differences)
-}
-
-/// Scripts for 0.3.0 accept without a person's certificate, or while the site is down.
-fn allows_local(client: &Client, error: &ClientError) -> bool {
-    match error {
-        ClientError::Rejected { code, .. } if code == "wrong_role" => {
-            client.get::<StaffList>("/v1/staff").is_ok_and(|list| !list.enforced)
-        }
-        error => matches!(error, ClientError::Unreachable { .. }),
-    }
-}
-
-fn accept_locally(
-    out: &mut impl Write,
-    config: &Path,
-    args: &ReconcileArgs,
-    cause: &ClientError,
-) -> Result<(), Failure> {
-    super::run_local(out, Ok(config.to_owned()), args)?;
-    print_err(format_args!(
-        "payswitch: accepted at this site only: {cause}. To replicate it, repeat the command with \
-         the role finance or operator."
-    ));
-    Ok(())
 }
 
 /// Exit code 1 is reserved for differences.
