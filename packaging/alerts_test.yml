@@ -70,13 +70,12 @@ tests:
         exp_samples:
           - { labels: '{alertname="PayswitchShardWithoutLeader", shard="4"}', value: 1 }
 
-  - name: Site 4 awaits `member add`, and does not know that site 3 was removed. Site 2 is an older version.
+  - name: Site 4 awaits `member add`, and does not know that site 3 was removed.
     interval: 5s
     input_series:
       - { series: 'payswitch_non_member{site="1"}', values: 0x20 }
       - { series: 'payswitch_non_member{site="4"}', values: 1x20 }
       - { series: 'payswitch_ready{site="1"}', values: 0x20 }
-      - { series: 'payswitch_ready{site="2"}', values: 0x20 }
       - { series: 'payswitch_ready{site="4"}', values: 0x20 }
       - { series: 'payswitch_peer_up{site="4", peer="3"}', values: 0x20 }
       - { series: 'payswitch_peer_member{site="1", peer="3"}', values: 0x20 }
@@ -86,9 +85,8 @@ tests:
         eval_time: 1m
         exp_samples:
           - { labels: '{alertname="PayswitchNotReady", site="1"}', value: 1 }
-          - { labels: '{alertname="PayswitchNotReady", site="2"}', value: 1 }
 
-  - name: An unused channel may be down. Site 3 runs a version without that gauge.
+  - name: An unused channel may be down.
     interval: 5s
     input_series:
       - { series: 'payswitch_channel_up{site="1", channel="old"}', values: 0x20 }
@@ -97,7 +95,6 @@ tests:
       - { series: 'payswitch_channel_unused{site="2", channel="old"}', values: 0x20 }
       - { series: 'payswitch_channel_up{site="1", channel="planned"}', values: 0x20 }
       - { series: 'payswitch_channel_maintenance{site="1", channel="planned"}', values: 1x20 }
-      - { series: 'payswitch_channel_up{site="3", channel="old"}', values: 0x20 }
       - { series: 'payswitch_channel_up{site="4", channel="old"}', values: 1x20 }
       - { series: 'payswitch_channel_failing{site="4", channel="old"}', values: 1x20 }
     promql_expr_test:
@@ -105,7 +102,6 @@ tests:
         eval_time: 1m
         exp_samples:
           - { labels: '{alertname="PayswitchChannelDown", site="2"}', value: 1 }
-          - { labels: '{alertname="PayswitchChannelDown", site="3"}', value: 1 }
           - { labels: '{alertname="PayswitchChannelDown", site="4"}', value: 1 }
 
   - name: Each further account that is out is a new alert, also at another channel. Sites share one.

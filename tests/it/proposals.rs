@@ -92,24 +92,21 @@ fn a_proposal_outlives_its_leader() {
 }
 
 #[test]
-fn a_rejected_proposal_approves_nothing_at_any_level() {
-    for level in [8, 9] {
-        let deployment = &Deployment::init(1);
-        deployment.set("log.first_level", level);
-        let _switch = deployment.serve();
-        let listed = || admin(deployment, "viewer", "account-proposals");
-        for owner in ["M000001", "*"] {
-            let change = format!("account {owner} wechatpay {ACCOUNT}");
-            let propose = |who| admin(deployment, who, &format!("{change} --propose"));
-            assert_eq!(propose("admin").to_string().contains("a failover discards"), level == 8);
-            assert!(!run(deployment, "admin-2", &format!("{change}5 --reject")).status.success());
-            assert_eq!(listed()[0]["operator"], "admin");
-            admin(deployment, "admin-2", &format!("{change} --reject"));
-            assert_eq!(listed(), json!([]));
-            assert_eq!(propose("admin-2")["pending"], true);
-            assert_eq!(propose("admin")["pending"], false);
-            assert_eq!(listed(), json!([]));
-        }
+fn a_rejected_proposal_approves_nothing() {
+    let deployment = &Deployment::init(1);
+    let _switch = deployment.serve();
+    let listed = || admin(deployment, "viewer", "account-proposals");
+    for owner in ["M000001", "*"] {
+        let change = format!("account {owner} wechatpay {ACCOUNT}");
+        let propose = |who| admin(deployment, who, &format!("{change} --propose"));
+        assert_eq!(propose("admin")["pending"], true);
+        assert!(!run(deployment, "admin-2", &format!("{change}5 --reject")).status.success());
+        assert_eq!(listed()[0]["operator"], "admin");
+        admin(deployment, "admin-2", &format!("{change} --reject"));
+        assert_eq!(listed(), json!([]));
+        assert_eq!(propose("admin-2")["pending"], true);
+        assert_eq!(propose("admin")["pending"], false);
+        assert_eq!(listed(), json!([]));
     }
 }
 
@@ -168,17 +165,4 @@ fn a_global_account_is_assigned_with_its_store_profile() {
     let _switch = deployment.serve();
     prints("viewer", "merchant show M000001", "MCC 5812, store Tea at Kowloon");
     prints("viewer", "merchant show tea", "MCC 5814");
-}
-
-/// A site of version 0.8.0 would ignore the mark, and use the keys on the mainland.
-#[test]
-fn stored_global_keys_need_level_14() {
-    let deployment = &with_global_account();
-    deployment.set("log.first_level", 13);
-    let _switch = deployment.serve();
-    let put = deployment.run(
-        "admin keys put wechatpay 1900000300 global=true key=channels/apiclient_key.pem \
-         certificate=channels/apiclient_cert.pem api_key=channels/apiclient_apiv3.key",
-    );
-    assert_fails(&put, 1, "needs format level 14");
 }

@@ -73,7 +73,7 @@ fn declined_cards_from_one_address_are_found() {
     assert_eq!(report(&deployment, "M000001")["findings"][0]["rule"], "cards");
     let client = Client::new(&Config::load(&deployment.site_file(1)).unwrap()).unwrap();
     let plain: Value = client.get("/v1/risk?limit=100").unwrap();
-    assert_eq!(plain["findings"], json!([]), "earlier clients cannot parse this finding");
+    assert_eq!(plain["findings"], json!([]), "this finding needs cards=true");
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub fn wait_for<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// A status that the worker sampled after this call began. Released programs report no age.
+/// A status that the worker sampled after this call began.
 pub(crate) fn fresh_status(address: &str) -> std::io::Result<Value> {
     let since = POLLING_SINCE.get().unwrap_or_else(Instant::now);
     loop {

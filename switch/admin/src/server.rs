@@ -152,7 +152,7 @@ impl AdminServer {
             kek,
             key_rules: crate::merchants::keys::KeyConfig::new(config),
             proposals,
-            account_approvals: Default::default(),
+            policy_approvals: Default::default(),
             receiver_approvals: Default::default(),
             shop_rates: Default::default(),
             agreement_rates: Default::default(),

@@ -109,8 +109,8 @@ fn a_browser_gets_a_page_and_a_program_the_paths() {
     let (folder, _) = named[0].rsplit_once('/').unwrap();
     for (name, content) in console::ASSETS.files() {
         assert!(site.plain_get(&format!("{folder}/{name}")).ends_with(content), "{name}");
-        let released = site.plain_get(&format!("/assets/{name}"));
-        assert!(released.contains("cache-control: no-cache") && released.ends_with(content));
+        let fixed = site.plain_get(&format!("/assets/{name}"));
+        assert!(fixed.contains("cache-control: no-cache") && fixed.ends_with(content));
     }
     let other = site.plain_get("/assets/0123456789abcdef/page.js");
     assert!(other.starts_with("HTTP/1.1 404") && other.contains("no-store"), "{other}");
@@ -145,7 +145,7 @@ fn the_console_and_status_show_problems_and_their_start() {
     assert_eq!((&first["name"], &first["severity"]), (&"NotReady".into(), &"page".into()));
     reason("the site stops");
     let status: Status = site.operator().get("/status").unwrap();
-    let alarm = &status.alarms.unwrap()[0];
+    let alarm = &status.alarms[0];
     assert!(alarm.text.ends_with("the site stops"));
     assert_eq!(first["since_ms"], alarm.since_ms, "another reason is the same trouble");
     let suspend = SuspendRequest { mch: "M1".into(), suspended: true, note: "OPS-7".into() };

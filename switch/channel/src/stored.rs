@@ -129,13 +129,7 @@ impl Bundle {
         self.0.get(name).map(String::as_str)
     }
 
-    /// Whether it has a field of a WeChat service account, which earlier versions do not know.
-    pub fn has_service_account(&self) -> bool {
-        SERVICE_ACCOUNT_KEYS.iter().any(|name| self.0.contains_key(*name))
-    }
-
-    /// Whether the keys are those of a global WeChat Pay account. Earlier versions ignore the field
-    /// that says so, and would use them on the mainland.
+    /// Whether the keys are those of a global WeChat Pay account.
     pub fn is_global(&self) -> bool {
         self.get("global") == Some("true")
     }
@@ -169,13 +163,6 @@ impl Bundle {
             (None, _) => new.get("app_secret").and(old),
         };
         Ok(new.with(&Self::from_iter([(SECRET_APPID.into(), appid.unwrap_or_default().into())])))
-    }
-
-    /// Omits [`SECRET_APPID`] if earlier versions, which lack that field, infer the same appid.
-    pub fn omit_implied_pair(&mut self) {
-        if self.get(SECRET_APPID) == self.page_appid() {
-            self.0.remove(SECRET_APPID);
-        }
     }
 
     fn secret_appid(&self) -> Option<&str> {
@@ -375,27 +362,25 @@ mod tests {
             bundle(&Vec::from_iter(pairs))
         };
         let paired = "appid=own appids.page=mini app_secret=s app_secret_appid=own";
-        for (old, changes, expected, is_implied) in [
-            ("appid=own", "app_secret=s appid=a appids.page=b,c", Some("b"), true),
-            ("appids.page=checkout", "app_secret=s appid=own", Some("own"), false),
-            ("appids.page=checkout", "app_secret=s appid=own appids.page=", Some("own"), true),
-            ("appid=own appids.page=a,b", "app_secret=s", Some("a"), true),
-            ("appid=own", "app_secret=s", Some("own"), true),
-            ("appid=own", "app_secret=s appid=a app_secret_appid=b", Some("b"), false),
-            ("appid=own", "app_secret=s appid=in-valid", None, false),
-            // Level 13 stored no pair.
-            ("appid=own app_secret=s", "appids.page=mini", Some("own"), false),
-            ("appid=own app_secret=s", "appids.page=own,mini", Some("own"), true),
-            ("appid=own app_secret=s", "appid=", Some("own"), false),
-            (paired, "appid=a app_secret_appid=", Some("own"), false),
-            (paired, "app_secret=reset", Some("own"), false),
-            (paired, "app_secret=other appid=a", Some("a"), false),
-            (paired, "app_secret= app_secret_appid=own", None, false),
+        for (old, changes, expected) in [
+            ("appid=own", "app_secret=s appid=a appids.page=b,c", Some("b")),
+            ("appids.page=checkout", "app_secret=s appid=own", Some("own")),
+            ("appids.page=checkout", "app_secret=s appid=own appids.page=", Some("own")),
+            ("appid=own appids.page=a,b", "app_secret=s", Some("a")),
+            ("appid=own", "app_secret=s", Some("own")),
+            ("appid=own", "app_secret=s appid=a app_secret_appid=b", Some("b")),
+            ("appid=own", "app_secret=s appid=in-valid", None),
+            // Stored keys may lack the pair.
+            ("appid=own app_secret=s", "appids.page=mini", Some("own")),
+            ("appid=own app_secret=s", "appids.page=own,mini", Some("own")),
+            ("appid=own app_secret=s", "appid=", Some("own")),
+            (paired, "appid=a app_secret_appid=", Some("own")),
+            (paired, "app_secret=reset", Some("own")),
+            (paired, "app_secret=other appid=a", Some("a")),
+            (paired, "app_secret= app_secret_appid=own", None),
         ] {
-            let mut new = parse(old).edit(&parse(changes)).unwrap();
+            let new = parse(old).edit(&parse(changes)).unwrap();
             assert_eq!(new.get(SECRET_APPID), expected, "{old}, then {changes}");
-            new.omit_implied_pair();
-            assert_eq!(new.get(SECRET_APPID), expected.filter(|_| !is_implied), "{changes}");
         }
         let moved = parse(paired).edit(&parse("app_secret_appid=mini"));
         assert_eq!(moved.err().unwrap().code, Some("key_pair_without_secret"));

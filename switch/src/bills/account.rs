@@ -150,15 +150,12 @@ pub struct Accounts {
     pub incomplete: Option<String>,
 }
 
-/// Lists the accounts whose keys the site stores. An earlier version stores none.
+/// Lists the accounts whose keys the site stores.
 fn stored_signers(config: &Config) -> Result<Vec<BillSigner>, ClientError> {
     if config.channels.iter().all(|it| channel::stored::fields(&it.kind).is_empty()) {
         return Ok(Vec::new());
     }
-    match client::Client::new(config)?.get("/v1/bills/signers") {
-        Err(ClientError::Rejected { code, .. }) if code == "no_such_path" => Ok(Vec::new()),
-        response => response,
-    }
+    client::Client::new(config)?.get("/v1/bills/signers")
 }
 
 impl Accounts {

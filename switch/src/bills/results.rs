@@ -67,7 +67,7 @@ pub struct Outcome {
     /// A person's confirmation that these differences, or the missing bill, need no alarm.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub accepted: Option<Acceptance>,
-    /// Whether the run checked a CSV bill's voids and fee rows. Version 0.6.0 did not.
+    /// Whether the run checked a CSV bill's voids and fee rows.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub checks_all_rows: bool,
     /// Whether its report has records that no CSV bill had so far.

@@ -18,9 +18,6 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The format level that CSV bills need. Older sites would add their sums to statements as CNY.
-const CSV_LEVEL: u16 = 11;
-
 /// Why a day was not compared. Each variant holds a message for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReconcileError {
@@ -78,11 +75,8 @@ impl Reconciler {
         Self::open_with(File::lock, bills, account, now_ms)
     }
 
-    /// As [`Self::open`], without waiting.
-    ///
-    /// # Errors
-    /// As [`Self::open`], or another process holds the lock.
-    pub fn try_open(bills: &Path, account: Account, now_ms: u64) -> Result<Self, ReconcileError> {
+    /// As [`Self::open`], but fails if another process holds the lock.
+    fn try_open(bills: &Path, account: Account, now_ms: u64) -> Result<Self, ReconcileError> {
         let acquire = |folder: &File| match folder.try_lock() {
             Ok(()) => Ok(()),
             Err(TryLockError::Error(error)) => Err(error),
@@ -312,7 +306,7 @@ impl Reconciler {
         named: Option<&Path>,
         ledger: &mut dyn Ledger,
     ) -> Result<Report, ReconcileError> {
-        self.check_csv(day, ledger)?;
+        self.check_csv(day)?;
         if self.scope().csv.is_some() {
             self.store()
                 .strip_stored(day)
@@ -365,7 +359,7 @@ impl Reconciler {
         Ok(report)
     }
 
-    fn check_csv(&self, day: Day, ledger: &mut dyn Ledger) -> Result<(), ReconcileError> {
+    fn check_csv(&self, day: Day) -> Result<(), ReconcileError> {
         let Scope { layout, name, .. } = self.scope();
         let why = if layout.kind != csv::KIND {
             return Ok(());
@@ -373,9 +367,6 @@ impl Reconciler {
             format!("{name} is not the name of a [[bills]] entry followed by one of its currencies")
         } else if !self.scope().has_bill(day) {
             format!("{day} is outside `from` and `to` of {name}")
-        } else if ledger.level().map_err(ReconcileError::NotReady)?.is_some_and(|it| it < CSV_LEVEL)
-        {
-            format!("CSV bills need format level {CSV_LEVEL}: finish the upgrade first")
         } else {
             return Ok(());
         };
@@ -438,7 +429,7 @@ impl Reconciler {
         day: Day,
         ledger: &mut dyn Ledger,
     ) -> Result<Report, ReconcileError> {
-        self.check_csv(day, ledger)?;
+        self.check_csv(day)?;
         let mut scope = self.scope().clone();
         // An accepted day keeps its last run's rules: new findings would void the acceptance.
         if let (Some(csv), Some(last)) = (&mut scope.csv, self.results.days.get(&day)) {

@@ -102,7 +102,7 @@ impl StoredBills<'_> {
         Ok(draft)
     }
 
-    /// Removes the unread columns that version 0.6.0 stored from all versions of a day's bill.
+    /// Removes any unread columns from all stored versions of a day's bill.
     pub(super) fn strip_stored(&self, day: Day) -> io::Result<()> {
         for name in files::names(self.folder)? {
             let Some(extension) = name.strip_prefix(&format!("{day}.")) else { continue };

@@ -63,7 +63,7 @@ pub(super) struct Header {
     /// The channels without accounts that the bill covers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) channels: Vec<u16>,
-    /// Whether the rows have the books' sums. Version 0.4.0 stored none.
+    /// Whether the rows have the books' sums.
     #[serde(default)]
     pub(super) has_books: bool,
     /// Whether the day came from another site or a backup, and so does not match local results.
@@ -203,7 +203,7 @@ impl SumsFolder {
         Ok(Some(HolderDay { sums, ..header.into() }))
     }
 
-    /// Whether version 0.3.0 wrote the day's sums, so that a month's file needs its bill again.
+    /// Whether the day's sums lack discounts, so that a month's file needs its bill again.
     pub(super) fn lacks_discounts(&self, day: Day) -> io::Result<bool> {
         let mut all = BTreeMap::new();
         self.add_day(day, &mut all)?;
@@ -223,7 +223,7 @@ impl SumsFolder {
         let mut header: Header = serde_json::from_str(lines.next().unwrap_or_default())?;
         for line in lines {
             let (mch, sums): (String, ExactSums) = serde_json::from_str(line)?;
-            // Version 0.3.0 stored no discounts, so its net of fees would be too high.
+            // Without discounts, the net of fees would be too high.
             header.gap = header.gap.or(sums.discounts.is_none().then_some(GapCause::Unfinished));
             all.entry(mch).and_modify(|known| known.include(&sums)).or_insert(sums);
         }
@@ -260,7 +260,7 @@ pub(super) fn is_holder(name: &str) -> bool {
     name.split_once('-').is_some_and(|(provider, account)| is_plain(provider) && is_plain(account))
 }
 
-/// The days in an account's [`ACCEPTANCES`]. Version 0.4.0 kept no other lasting record.
+/// The days in an account's [`ACCEPTANCES`]. Old sums may not show their acceptance.
 pub(super) fn logged_acceptances(bills: &Path, name: &str) -> io::Result<Vec<Day>> {
     #[derive(Deserialize)]
     struct Entry {

@@ -260,10 +260,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
     match args.command {
         AdminCommand::Status { all } => {
             let mut status: Status = client.get("/status")?;
-            // An earlier version has neither the `alarms` field nor `/alarms`.
-            if status.alarms.is_some() {
-                status.alarms = Some(client.get("/alarms")?);
-            }
+            status.alarms = client.get("/alarms")?;
             // Without the comparison of the sites, the rest is still worth showing.
             status.risk = status.risk.map(|own| client.get("/v1/risk/rules").unwrap_or(own));
             if let Ok(of_all_sites) = client.get("/v1/limit/hits") {

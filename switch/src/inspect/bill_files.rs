@@ -8,18 +8,15 @@ use std::sync::Arc;
 use books::Day;
 
 use crate::admin::api::{
-    AcceptBillRequest, BillAcceptance, BillDay, BillDetails, BillId, BillList, BillReport,
-    BillState, BillUpload, Bundle, BundleVersions, HolderPart, HolderSums, ReconcileRun,
-    SilentLeader,
+    BillAcceptance, BillDay, BillDetails, BillId, BillList, BillReport, BillState, BillUpload,
+    Bundle, BundleVersions, HolderPart, HolderSums, ReconcileRun, SilentLeader,
 };
 use crate::admin::finance::bills::{BillError, BillSearch, BillStore, FILE_BYTES_MAX, acceptances};
 use crate::admin::finance::statement::{StatementQuery, SumsQuery};
 use crate::bills::copies::Copies;
 use crate::bills::results::{Acceptance, Results};
 use crate::bills::runner::Runner;
-use crate::bills::{
-    Account, Accounts, ReconcileError, Reconciler, saved, stored_bill, sums, uploads,
-};
+use crate::bills::{Account, Accounts, Reconciler, saved, stored_bill, sums, uploads};
 use crate::channel::bill::Layout;
 use crate::clock;
 use crate::engine::RejectKind;
@@ -90,8 +87,7 @@ impl BillFiles {
     }
 
     fn unreadable(&self, path: &Path, error: &io::Error) -> SilentLeader {
-        let why = format!("{}: {error}", path.display());
-        SilentLeader { site: self.site, why, earlier_version: false }
+        SilentLeader { site: self.site, why: format!("{}: {error}", path.display()) }
     }
 }
 
@@ -202,19 +198,6 @@ impl BillStore for BillFiles {
         let uploads = self.uploads()?.into_iter().filter(|it| it.id == result.id).collect();
         Ok(BillDetails { result, report, file, uploads })
     }
-
-    fn accept(&self, request: &AcceptBillRequest, operator: &str) -> Result<(), BillError> {
-        let (account, day, _) = self.find(&request.id)?;
-        let mut reconciler =
-            Reconciler::try_open(&self.folder, account, now_ms()).map_err(bill_error)?;
-        if reconciler.fingerprint(day) != request.fingerprint {
-            return Err(BillError::Changed);
-        }
-        reconciler
-            .accept(day, operator.to_owned(), request.note.clone())
-            .map(drop)
-            .map_err(bill_error)
-    }
 }
 
 fn read_report(path: &Path) -> io::Result<BillReport> {
@@ -230,13 +213,6 @@ fn file_error(path: &Path, error: &io::Error) -> BillError {
 
 fn unavailable(error: io::Error) -> BillError {
     BillError::Unavailable(error.to_string())
-}
-
-fn bill_error(error: ReconcileError) -> BillError {
-    match error {
-        ReconcileError::Rejected(why) => RejectKind::BillResolved.because(why).into(),
-        ReconcileError::NotReady(why) => BillError::Unavailable(why),
-    }
 }
 
 fn now_ms() -> u64 {

@@ -98,7 +98,7 @@ pub async fn check(
     for row in rows {
         results.push(match row {
             Err(why) => Err(RejectKind::Invalid.because(why)),
-            // A removal may concern an entry that an earlier version has accepted.
+            // A removal may concern a stored entry that today's checks would reject.
             Ok((entry, ..)) if entry.amount == 0 => Ok(entry),
             Ok((entry, _, Some(order))) if !is_card => check_amount(&engines, order, entry).await?,
             Ok((entry, ..)) if !is_card => Ok(entry),

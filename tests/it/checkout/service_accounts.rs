@@ -129,19 +129,13 @@ fn in_wechat(world: &World, index: u32) -> Payer<'_> {
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn an_accounts_own_secret_identifies_its_payers_and_never_appears() {
-    let world = World::with_own_appid(|it| {
-        it.set("log.first_level", 12).set("checkout.lookups_per_address_minute", 5)
-    });
+    let world = World::with_own_appid(|it| it.set("checkout.lookups_per_address_minute", 5));
     without_a_secret_wechat_is_offered_only_outside_it(&world);
     let file = format!("verification_file=MP_verify_{TOKEN}.txt");
-    for field in ["app_secret=own.secret", &file] {
-        assert_fails(&world.put_keys(field), 1, "needs format level 13");
-    }
     let path = format!("/MP_verify_{TOKEN}.txt");
     assert_eq!(world.payer(2).send(&path, "").status, 404);
-    world.admin("level raise");
 
-    let mut printed = vec![tests::wait_for("level 13", || {
+    let mut printed = vec![tests::wait_for("the keys are in use", || {
         let output = world.put_keys(&format!("app_secret=wrong.secret {file}"));
         Some(text(&output)).filter(|it| it.contains("this version is in use"))
     })];
@@ -197,16 +191,11 @@ fn try_tests_the_secret_with_which_the_accounts_payers_sign_in() {
 #[test]
 #[ignore = "needs curl: .ci/run tests"]
 fn no_edit_moves_a_secret_to_another_appid() {
-    let world = World::with_own_appid(|it| it.set("log.first_level", 13));
+    let world = World::with_own_appid(|it| it);
     let pair = || world.keys()["current"]["settings"]["app_secret_appid"].take();
     let mini_program = format!("appids.page={MINI_PROGRAM}");
     done(&world.put_keys("app_secret=own.secret"));
-    assert_fails(&world.put_keys(&mini_program), 1, &format!("AppSecret belongs to {APPID}"));
-    done(&world.put_keys(&format!("appids.page={APPID},{MINI_PROGRAM}")));
-    assert_eq!(pair(), Value::Null, "earlier versions reject that field");
-
-    world.admin("level raise");
-    tests::wait_until("level 14", || world.put_keys(&mini_program).status.success());
+    done(&world.put_keys(&mini_program));
     world.assert_offers(&mut in_wechat(&world, 1), SHOP, APPID);
     world.put_wrong_secret();
     assert_eq!(pair(), APPID);

@@ -28,41 +28,28 @@ pub struct SilentLeader {
     pub site: u16,
     /// The cause, as text.
     pub why: String,
-    /// Whether the site's version is too old for this request.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub earlier_version: bool,
 }
 
 impl SilentLeader {
     /// Returns the entry for shards that have no leader.
     pub fn no_leader() -> Self {
-        Self { site: 0, why: "a shard has no leader".to_owned(), earlier_version: false }
+        Self { site: 0, why: "a shard has no leader".to_owned() }
     }
 }
 
 /// An entry of a list to which each shard contributes.
 pub trait ListEntry: DeserializeOwned + Send + 'static {
-    /// The entry's shard.
-    fn shard(&self) -> u16;
     /// The sort key. Higher ranks come first.
     fn rank(&self) -> u64;
 }
 
 impl ListEntry for InDoubt {
-    fn shard(&self) -> u16 {
-        self.shard
-    }
-
     fn rank(&self) -> u64 {
         self.age_s
     }
 }
 
 impl ListEntry for GivenUpEvent {
-    fn shard(&self) -> u16 {
-        self.shard
-    }
-
     fn rank(&self) -> u64 {
         self.given_up_at_ms
     }
@@ -108,8 +95,7 @@ impl<T: ListEntry> ClusterList<T> {
     /// Merges a part's entries into the list, and keeps the first `limit`.
     pub fn add(&mut self, part: &ListPart, items: Vec<T>, limit: usize) {
         self.more |= items.len() >= part.limit;
-        // A site of an earlier version may return the entries of all shards.
-        self.items.extend(items.into_iter().filter(|item| part.shards.contains(&item.shard())));
+        self.items.extend(items);
         self.items.sort_by_key(|item| Reverse(item.rank()));
         self.more |= self.items.len() > limit;
         self.items.truncate(limit);
@@ -146,13 +132,13 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_merged_by_rank_and_each_shard_counts_once() {
+    fn parts_are_merged_by_rank() {
         let item = |(shard, age_s)| InDoubt { shard, age_s, ..InDoubt::default() };
         let merged = |limit| {
             let (parts, mut list) =
                 (ListPart::by_leader(&status(&[1, 2]), None, limit), ClusterList::default());
             list.add(&parts[0], [(0, 9), (0, 3)].map(item).into(), limit);
-            list.add(&parts[1], [(0, 9), (1, 5)].map(item).into(), limit);
+            list.add(&parts[1], [(1, 5)].map(item).into(), limit);
             (list.items.iter().map(|item| item.age_s).collect::<Vec<_>>(), list.more)
         };
         assert_eq!(merged(3), (vec![9, 5, 3], false));

@@ -73,7 +73,7 @@ pub(super) async fn settings(site: &Context, age_max: Duration) -> Result<Settin
             _ => sleep(CATCH_UP_POLL).await,
         }
     }
-    // Released clients retry this error.
+    // Clients retry this error.
     if let Err(error @ ControlError::NoLeader) = site.control.check_leads(Owner::CLUSTER) {
         return Err(error.into());
     }

@@ -8,7 +8,7 @@ use crate::api::{
     DrainDone, DrainOutcome, DrainPlan, DrainRequest, ReachStatus, ShardMove, ShardStatus,
     SiteState, SiteStatus, Status,
 };
-use crate::engine::{Level, RejectKind, Rejection};
+use crate::engine::{RejectKind, Rejection};
 use crate::replica::Priorities;
 use crate::shared::request::{ApiError, ApiResult, Json, Query, json, parse_site_id, wait};
 use crate::shared::{Context, Operator, Site};
@@ -18,9 +18,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long a drain waits for the shards to be led elsewhere.
-pub const DRAIN_MAX: Duration = Duration::from_secs(10);
+const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// How often a drain checks its progress.
-pub const DRAIN_POLL: Duration = Duration::from_millis(20);
+const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// A voter with this lag would not help to commit at once.
 const LAGGING_S: u32 = 5;
 
@@ -203,8 +203,7 @@ impl<'a> ClusterState<'a> {
         &self,
         &SiteStatus { site, state, disk_hung, lag_s, .. }: &SiteStatus,
     ) -> Option<String> {
-        let has_rows = Level::known(self.status.level.in_force).is_some_and(Level::shares_reach);
-        if state == SiteState::Unreachable || has_rows && self.reach(site).is_none() {
+        if state == SiteState::Unreachable || self.reach(site).is_none() {
             Some(format!("site {site} is not responding"))
         } else if disk_hung {
             Some(format!("the disk of site {site} hangs"))
@@ -280,7 +279,7 @@ impl<'a> ClusterState<'a> {
 }
 
 /// Compares the shards' current leaders with the plan.
-pub fn outcome(plan: &DrainPlan, before: &Status, now: &Status) -> DrainOutcome {
+fn outcome(plan: &DrainPlan, before: &Status, now: &Status) -> DrainOutcome {
     let (site, mut moves, mut left) = (plan.site, Vec::new(), 0);
     for (at, current) in now.shards.iter().enumerate().filter(|(_, current)| current.leader != 0) {
         let from = before.shards.get(at).map_or(0, |was| was.leader);

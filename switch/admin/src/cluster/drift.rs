@@ -12,11 +12,11 @@ type Digest = fn(&Status) -> Option<&String>;
 
 /// The settings to compare. A setting's index is its bit in a set of differences.
 const SETTINGS: [(&str, Digest); 5] = [
-    ("routes", |it| it.routes.as_ref().map(|routes| &routes.digest)),
+    ("routes", |it| Some(&it.routes.digest)),
     ("tokens", |it| it.tokens_digest.as_ref()),
-    ("admin.console_urls or passkey_domain", |it| it.passkeys_digest.as_ref()),
-    ("keys.kek", |it| it.kek_check.as_ref()),
-    ("charges_per_second", |it| it.routes.as_ref()?.rates.as_ref()),
+    ("admin.console_urls or passkey_domain", |it| Some(&it.passkeys_digest)),
+    ("keys.kek", |it| Some(&it.kek_check)),
+    ("charges_per_second", |it| Some(&it.routes.rates)),
 ];
 
 /// Updates each peer's gauge, forever.
@@ -60,23 +60,19 @@ pub(super) fn names(differences: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::RoutesStatus;
 
     #[test]
     fn only_what_both_sites_report_can_differ() {
         let status = |tokens: Option<&str>, kek: &str| Status {
             tokens_digest: tokens.map(str::to_owned),
-            kek_check: Some(kek.to_owned()),
+            kek_check: kek.to_owned(),
             ..Status::default()
         };
         let own = status(Some("a"), "k");
         assert_eq!(differences(&own, &status(None, "k")), 0);
         assert_eq!(names(differences(&own, &status(Some("b"), "l"))), "tokens, keys.kek");
-        let [limited, unlimited, released] = [Some("2=30"), Some(""), None].map(|rates| {
-            let routes = RoutesStatus { rates: rates.map(str::to_owned), ..Default::default() };
-            Status { routes: Some(routes), ..Status::default() }
-        });
-        assert_eq!(names(differences(&limited, &unlimited)), "charges_per_second");
-        assert_eq!(differences(&limited, &released), 0);
+        let mut limited = own.clone();
+        limited.routes.rates = "2=30".to_owned();
+        assert_eq!(names(differences(&limited, &own)), "charges_per_second");
     }
 }

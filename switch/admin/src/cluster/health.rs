@@ -47,8 +47,7 @@ pub(crate) async fn status(State(site): Site) -> Response {
 /// Lists this site's alarms, then those of the other sites. A reachable site that does not return
 /// its alarms gets an alarm itself, or it would appear healthy.
 pub(crate) async fn alarms(State(site): Site) -> Response {
-    let Status { site: own, alarms, sites, .. } = site.live.status();
-    let mut all = alarms.unwrap_or_default();
+    let Status { site: own, alarms: mut all, sites, .. } = site.live.status();
     let mut responses = site.neighbours.get_all("/status").await;
     for other in sites.iter().filter(|other| other.site != own) {
         let at = responses.iter().position(|response| response.site == other.site);
@@ -86,7 +85,7 @@ fn alarms_of(response: Option<Other>) -> Result<Vec<RaisedAlarm>, String> {
     let response = response.ok_or("its [[sites]] entry has no `admin`")?;
     let status = response.sample.ok_or(response.why.unwrap_or_default())?;
     let status: Status = serde_json::from_value(status).map_err(|error| error.to_string())?;
-    status.alarms.ok_or_else(|| "it runs an older version".to_owned())
+    Ok(status.alarms)
 }
 
 pub(crate) async fn metrics(State(site): Site) -> Response {

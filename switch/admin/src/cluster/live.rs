@@ -147,7 +147,8 @@ impl Monitor {
                 alarms.insert(key, raised.since(since_ms));
             }
         }
-        alarms::limit_accounts(status.alarms.insert(alarms.into_values().collect()));
+        status.alarms = alarms.into_values().collect();
+        alarms::limit_accounts(&mut status.alarms);
         state.record_changes(&status, now.reloads);
         status
     }
@@ -220,7 +221,6 @@ impl MonitorState {
         self.push(Event { at_ms, text, peer: None });
     }
 
-    /// The console of version 0.3 recognises these events by their first word.
     fn add_peer_event(&mut self, at_ms: u64, peer: u16, text: &str) {
         self.push(Event { at_ms, text: format!("site {peer} {text}"), peer: Some(peer) });
     }
@@ -272,8 +272,7 @@ impl MonitorState {
 }
 
 impl ActiveAlarm {
-    /// Converts the alarm for the API. Version 0.3 redacts the text by cutting it at the first
-    /// colon.
+    /// Converts the alarm for the API.
     pub(crate) fn since(self, since_ms: u64) -> RaisedAlarm {
         let Self { alarm, sentence, detail, labels, .. } = self;
         let row = alarm.row();
@@ -284,7 +283,7 @@ impl ActiveAlarm {
             text: format!("{sentence}{colon}{detail}"),
             since_ms,
             command: row.command.to_owned(),
-            labels: Some(labels),
+            labels,
             detail,
         }
     }

@@ -5,7 +5,7 @@
 pub(crate) mod alarms;
 pub(crate) mod api;
 pub mod backup;
-pub mod drain;
+pub(crate) mod drain;
 pub(crate) mod drift;
 pub(crate) mod health;
 pub(crate) mod kek;

@@ -27,8 +27,7 @@ const IMPORT_BYTES_MAX: usize = 16 << 20;
 /// What operators do about a former account whose queries will never succeed.
 pub(crate) fn period_advice(account: &str) -> String {
     format!(
-        "import any lost charges that it has, raise the format level if it is below 13, then run \
-         `payswitch admin restore period {account}`"
+        "import any lost charges that it has, then run `payswitch admin restore period {account}`"
     )
 }
 

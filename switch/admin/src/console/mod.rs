@@ -55,7 +55,7 @@ pub(super) fn files() -> Router<Arc<Context>> {
         .route("/", get(index))
         .route("/licenses", get(async || text(LICENSES)))
         .merge(ASSETS.routes())
-        // Released paths, such as /assets/runbook.md, which bookmarks and open tabs use.
+        // Paths that do not change, such as /assets/runbook.md.
         .merge(ASSETS.unversioned_routes())
 }
 

@@ -6,8 +6,8 @@ pub(crate) mod upload_trail;
 
 use super::statement::{StatementQuery, SumsQuery};
 use crate::api::{
-    AcceptBillRequest, BillDetails, BillId, BillList, BillUpload, Bundle, BundleVersions,
-    HolderPart, HolderSums, ReconcileRequest, ReconcileRun, SiteState, percent_encode,
+    BillDetails, BillId, BillList, BillUpload, Bundle, BundleVersions, HolderPart, HolderSums,
+    ReconcileRequest, ReconcileRun, SiteState, percent_encode,
 };
 use crate::client::ClientError;
 use crate::control::ControlError;
@@ -153,12 +153,6 @@ pub trait BillStore: Send + Sync {
 
     /// The progress of the latest [`Self::reconcile`] or [`Self::find_lost`].
     fn progress(&self) -> ReconcileRun;
-
-    /// Accepts a day in this site's files only, as format levels below 9 require.
-    ///
-    /// # Errors
-    /// See [`BillError`].
-    fn accept(&self, request: &AcceptBillRequest, operator: &str) -> Result<(), BillError>;
 }
 
 impl From<BillError> for ApiError {
@@ -390,10 +384,6 @@ mod tests {
         }
 
         fn lost(&self, _: &str) -> Result<Vec<u8>, BillError> {
-            Err(BillError::NotFound)
-        }
-
-        fn accept(&self, _: &AcceptBillRequest, _: &str) -> Result<(), BillError> {
             Err(BillError::NotFound)
         }
     }

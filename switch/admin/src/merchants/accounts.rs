@@ -25,7 +25,6 @@ use axum::extract::{Extension, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use protocol::id::{MchId, ShortText};
-use std::sync::Mutex;
 
 /// The name of the policy's setting, which exists while it is on.
 pub(crate) const APPROVAL: &str = "account_approval";
@@ -33,12 +32,8 @@ pub(crate) const APPROVAL: &str = "account_approval";
 /// An account set (`KIND` or `KIND:SET`) and an account in it, which is empty for none.
 type Account = (ShortText, Box<str>);
 
-/// The account and policy changes that wait for a second operator.
-#[derive(Default)]
-pub(crate) struct AccountApprovals {
-    unlogged: Mutex<proposals::Unlogged>,
-    policy: Approvals<(), Policy>,
-}
+/// The policy change that waits for a second operator.
+pub(crate) type PolicyApprovals = Approvals<(), Policy>;
 
 struct AccountChange {
     owner: Owner,
@@ -110,18 +105,10 @@ impl AccountChange {
         Ok(Self { owner, old, new, token: None, profile: None, effects })
     }
 
-    fn set_profile(
-        &mut self,
-        site: &Context,
-        new: Option<StoreProfileView>,
-    ) -> Result<(), ApiError> {
+    fn set_profile(&mut self, new: Option<StoreProfileView>) -> Result<(), ApiError> {
         // A removal's effect describes the default account, which is not being assigned.
-        match (self.new.1.is_empty(), &new) {
-            (true, None) => return Ok(()),
-            (true, Some(_)) => return Err(ApiError::bad_request("mcc: needs an account")),
-            // The engine does not look into a proposal, so it could not check this.
-            (false, Some(_)) => settings::level(site).check_global_accounts()?,
-            (false, None) => {}
+        if self.new.1.is_empty() {
+            return new.map_or(Ok(()), |_| Err(ApiError::bad_request("mcc: needs an account")));
         }
         self.effects[0].set_profile(new.as_ref())?;
         self.profile = new;
@@ -270,10 +257,10 @@ pub(crate) async fn put(
 ) -> ApiResult {
     let mut change = AccountChange::from_request(&site, &request).await?;
     change.check_removal(&site).await?;
-    change.set_profile(&site, requested_profile(&request)?)?;
+    change.set_profile(requested_profile(&request)?)?;
     let needs_approval = policy(&settings::read(&site, Owner::CLUSTER).await?).account_approval;
     if needs_approval && !change.keeps_account() {
-        // Not 202, which released scripts take for success.
+        // Not 202, which scripts take for success.
         let message = "changing an account takes two operators: each runs `payswitch admin account` \
                        with --propose";
         return Err(ApiError::new(StatusCode::CONFLICT, "approval_required", message));
@@ -284,7 +271,6 @@ pub(crate) async fn put(
         settings::commit(&site, operator, change.edit(ShortText::EMPTY)).await?;
         return Ok(change.report(&site));
     }
-    // This record also exists at earlier format levels.
     let whose = match change.owner {
         Owner::Merchant(mch_id) => AccountOf::Merchant(mch_id),
         Owner::Shard(shard) => AccountOf::Others(shard),
@@ -315,11 +301,7 @@ pub(crate) async fn set_policy(
         (false, false) => return Ok(in_effect(done)),
         (_, true) => ([operator, ShortText::EMPTY], Change::set(Kind::Policy, APPROVAL, "on", b"")),
         (true, false) => {
-            match site.account_approvals.policy.submit(
-                ((), new),
-                operator,
-                &Validity::current(&site),
-            )? {
+            match site.policy_approvals.submit(((), new), operator, &Validity::current(&site))? {
                 Some(first) => ([first, operator], Change::remove(Kind::Policy, APPROVAL)),
                 None => return Ok(pending("account approval is turned off")),
             }

@@ -19,7 +19,7 @@ use crate::channel::stored::{self, Bundle};
 use crate::config::Config;
 use crate::engine::keys::{KeyStore, Slot, Version};
 use crate::engine::settings::{Edit, Owner};
-use crate::engine::{Level, RejectKind, kind_of_set, signer};
+use crate::engine::{RejectKind, kind_of_set, signer};
 use crate::shared::approvals::{PROPOSAL_TTL, Validity, pending_text};
 use crate::shared::request::{ApiError, ApiResult, Json, json, wait};
 use crate::shared::{Context, Operator, Site, settings};
@@ -80,10 +80,6 @@ impl<'a> Account<'a> {
         accounts::parse(provider, account)?;
         site.control.check_leads(Owner::CLUSTER)?;
         Ok(Self::read(site, provider, account))
-    }
-
-    fn level(&self) -> Level {
-        settings::level(self.site)
     }
 
     fn get(&self, slot: Slot) -> Option<Version<'_>> {
@@ -176,10 +172,7 @@ impl<'a> Account<'a> {
             let error = FileError::new(name.as_ref(), why);
             return Err(FileError { code: Some("key_undecryptable"), ..error }.into());
         }
-        let mut keys = old.edit(fields)?;
-        if self.level().check_secret_pairs().is_err() {
-            keys.omit_implied_pair();
-        }
+        let keys = old.edit(fields)?;
         let mut details = self.describe(&keys)?;
         // Another key-encryption key must not make a key look changed.
         let is_kept = |name: &str| old.get(name).is_some_and(|it| keys.get(name) == Some(it));

@@ -15,7 +15,7 @@ use axum::http::StatusCode;
 use protocol::id::ShortText;
 use switch_base::merchants::StoreSecret;
 
-/// The name of the [`Kind::Policy`] setting. Versions without a portal keep it and ignore it.
+/// The name of the [`Kind::Policy`] setting.
 const NAME: &str = "portal-link";
 const DAY_MS: u64 = 86_400_000;
 const VALID_DEFAULT_MS: u64 = 90 * DAY_MS;

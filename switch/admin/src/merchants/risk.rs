@@ -19,7 +19,6 @@ pub(crate) async fn findings(State(site): Site, query: Query) -> ApiResult {
         Some(id) => Some(get_merchant(&*site.control, &id).await?),
         None => None,
     };
-    // Earlier clients reject a whole report that has figures of an unknown kind.
     let with_cards = query.flag("cards")?.unwrap_or(false);
     // The server has one thread, which must not wait for the bookkeeper.
     let respond = move || json(&report(&books, merchant.as_ref(), limit, with_cards));

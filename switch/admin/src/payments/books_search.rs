@@ -80,7 +80,7 @@ async fn page(site: &Context, other: Option<u16>, query: &str) -> Result<Page, O
     };
     let page = site.neighbours.get(other, &format!("/v1/books/lines?{query}"), PAGE_TIMEOUT).await;
     page.map_err(|error| match &error {
-        ClientError::Rejected { code, .. } if code == "no_books" || code == "no_such_path" => None,
+        ClientError::Rejected { code, .. } if code == "no_books" => None,
         error => Some(format!("site {other}: {}", silent_leader(other, error).why)),
     })
 }

@@ -40,7 +40,6 @@ pub(crate) async fn decide(
         }
         Submission::Proposed => {
             let minutes = PROPOSAL_TTL.as_secs() / 60;
-            // Consoles up to 0.3.0 recognise a proposal by its first two words.
             let done = format!(
                 "proposed by {operator}: {effect}. Another operator must send the same decision within {minutes} minutes"
             );

@@ -47,7 +47,7 @@ pub(crate) async fn story(State(site): Site, query: Query) -> ApiResult {
     };
     match (local_story(&site, mch_id, out_trade_no).await, silent) {
         // A replica that may be cut off must not report that a payment does not exist.
-        (Err(rejection), Some(SilentLeader { why, earlier_version: false, .. }))
+        (Err(rejection), Some(SilentLeader { why, .. }))
             if rejection.status == StatusCode::NOT_FOUND =>
         {
             let message = format!(

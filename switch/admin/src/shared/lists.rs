@@ -58,16 +58,11 @@ pub(crate) async fn collect<T: ListEntry, F: Future<Output = Result<Vec<T>, ApiE
 
 /// Describes why a leader's response is missing.
 pub(crate) fn silent_leader(site: u16, error: &ClientError) -> SilentLeader {
-    let earlier_version = matches!(
-        error,
-        ClientError::Rejected { code, .. } if code == "wrong_role" || code == "no_such_path"
-    );
     let why = match error {
-        _ if earlier_version => "it runs an older version".to_owned(),
         // The error's own message gives advice that suits only the command line.
         ClientError::Unreachable { address, source } => format!("cannot reach {address}: {source}"),
         ClientError::Timeout { address, .. } => format!("no response from {address}"),
         error => error.to_string(),
     };
-    SilentLeader { site, why, earlier_version }
+    SilentLeader { site, why }
 }

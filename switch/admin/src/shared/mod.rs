@@ -54,7 +54,7 @@ pub(crate) struct Context {
     pub(crate) agreement_rates: shops::RateLimiter,
     pub(crate) link_key: Option<std::path::PathBuf>,
     pub(crate) proposals: Mutex<Proposals>,
-    pub(crate) account_approvals: accounts::AccountApprovals,
+    pub(crate) policy_approvals: accounts::PolicyApprovals,
     pub(crate) receiver_approvals: receivers::ReceiverApprovals,
     pub(crate) exchanges: auth_codes::Exchanges,
 }

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time-out for connecting, long enough for distant sites.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Idle connections kept for each site. A site on version 0.3 accepts only 64 in total.
+/// Idle connections kept for each site.
 const IDLE_MAX: usize = 8;
 
 /// All other sites whose admin server the configuration names.

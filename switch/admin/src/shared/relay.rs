@@ -14,11 +14,7 @@ use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use serde_json::Value;
-use std::time::Duration;
 use tokio::time::{Instant, sleep};
-
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Executes a request here, or at the site that the handler names as the leader. Like the command
 /// line, it retries during an election.
@@ -95,32 +91,8 @@ async fn forward(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) 
         Some(error) if matches!(&*error.code, "not_leader" | "no_leader") => {
             Err(ControlError::NoLeader.into())
         }
-        Some(error) if is_too_old(neighbours, site, &error.code).await => {
-            let message = format!(
-                "site {site} must handle this request, but its version is too old: upgrade it"
-            );
-            Err(ApiError::new(StatusCode::BAD_GATEWAY, "earlier_version", message))
-        }
         _ => Ok((status, [(CONTENT_TYPE, JSON)], body).into_response()),
     }
-}
-
-async fn is_too_old(neighbours: &Neighbours, site: u16, code: &str) -> bool {
-    match code {
-        "no_such_path" | "method_not_allowed" => true,
-        // A version without sessions rejects this site's certificate. A later one rejects the
-        // session itself, if it already knows that the person's role was lowered.
-        "wrong_role" => {
-            let status = neighbours.get::<Value>(site, "/status", STATUS_TIMEOUT).await;
-            status.is_ok_and(|it| !has_staff_list(&it))
-        }
-        _ => false,
-    }
-}
-
-/// Only the staff list can lower a role. The first release reports no level.
-fn has_staff_list(status: &Value) -> bool {
-    status["level"]["in_force"].as_u64().is_some_and(|level| level >= 8)
 }
 
 /// The error for a request that was sent, and so must not be retried automatically.
@@ -130,20 +102,4 @@ fn no_response(site: u16, error: &ClientError) -> ApiError {
          you retry"
     );
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, "no_answer", message)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::has_staff_list;
-    use crate::api::Status;
-
-    #[test]
-    fn a_lowered_role_is_not_blamed_on_the_version() {
-        for (level, expected) in [(4, false), (8, true)] {
-            let mut status = Status::default();
-            status.level.in_force = level;
-            assert_eq!(has_staff_list(&serde_json::to_value(status).unwrap()), expected);
-        }
-        assert!(!has_staff_list(&serde_json::json!({ "site": 1 })));
-    }
 }

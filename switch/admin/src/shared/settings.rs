@@ -2,9 +2,9 @@
 
 use super::Context;
 use super::request::{ApiError, wait};
+use crate::engine::RejectKind;
 use crate::engine::input::AdminCommand;
 use crate::engine::settings::{Change, Edit, Owner, Settings};
-use crate::engine::{Level, RejectKind};
 use axum::http::StatusCode;
 use protocol::id::ShortText;
 use std::time::Duration;
@@ -13,11 +13,6 @@ use tokio::time::{Instant, sleep};
 /// How long an edit is retried while others change the same owner's settings.
 pub(crate) const CONFLICT_TIMEOUT: Duration = Duration::from_secs(3);
 const CONFLICT_PAUSE: Duration = Duration::from_millis(5);
-
-/// The format level in force, which decides what a setting may contain.
-pub(crate) fn level(site: &Context) -> Level {
-    Level::known(site.control.status().level.in_force).unwrap_or(Level::FIRST)
-}
 
 /// This site's copy of the settings, which may lag behind the leader's.
 pub(crate) async fn read(site: &Context, owner: Owner) -> Result<Settings, ApiError> {

@@ -36,8 +36,8 @@ pub struct Row {
     pub for_s: u32,
     /// When it is raised, as PromQL.
     pub condition: &'static str,
-    /// The description of the problem, without a full stop. Released sites redact it by their own
-    /// table and cut it at ": ", so it has no colon and never gains a label that names a merchant.
+    /// The description of the problem, without a full stop. It has no ": ", which separates it from
+    /// the detail.
     pub sentence: &'static str,
     /// The command that finds the cause.
     pub command: &'static str,

@@ -78,8 +78,7 @@ pub fn copy_known_columns(
     })
 }
 
-/// Returns a cell as it is stored. Compact times get separators, so that an earlier release can
-/// read the file after a rollback.
+/// Returns a cell as it is stored. Compact times get separators.
 fn stored_cell<'a>(row: &Row<'a>, column: Column) -> Cow<'a, [u8]> {
     let cell = row.cell(column);
     let cell = if column.name == "time" { expand_time(cell) } else { cell.into() };

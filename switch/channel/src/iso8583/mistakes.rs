@@ -1,7 +1,6 @@
 //! Detects settings that produce valid messages with the wrong currency or transaction type.
 //!
-//! Earlier releases accepted them, so a site still starts. It does not send the messages that are
-//! certainly wrong.
+//! A site still starts with them, but does not send the messages that are certainly wrong.
 
 use super::card::Card;
 use super::currencies::currency_of;

@@ -13,7 +13,7 @@ use std::io::{self, BufWriter, Write};
 use std::ops::Range;
 use std::path::Path;
 
-/// The CSV header of earlier versions, which had no `account` column.
+/// The header of a stored list without the `account` column.
 const OLD_HEADER: &str = "kind,id,amount,currency,reference,from,to";
 
 /// The accounts and references of a list's rows, by their ID.

@@ -82,14 +82,6 @@ pub trait Ledger {
         Ok(None)
     }
 
-    /// The log's format level, if the books are a running site's.
-    ///
-    /// # Errors
-    /// It cannot be read.
-    fn level(&mut self) -> Result<Option<u16>, String> {
-        Ok(None)
-    }
-
     /// The retrieval reference number that was sent for a card record, if known.
     ///
     /// # Errors

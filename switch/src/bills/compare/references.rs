@@ -28,7 +28,7 @@ pub struct CsvScope {
     pub section: BillSection,
     /// Whether its channels speak ISO 8583, whose records have `APPROVAL/REFERENCE`.
     pub is_cards: bool,
-    /// Whether voids, fee rows and negative fees are checked. Version 0.6.0 skipped them.
+    /// Whether voids, fee rows and negative fees are checked. An accepted day may skip them.
     pub checks_all_rows: bool,
 }
 

@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 const DAY_S: i64 = 86_400;
 
-/// Returns the table, or "" if the site's version does not report its certificates.
+/// Returns the table, or "" if there are no certificates.
 pub(super) fn certificates(list: &[CertificateStatus]) -> String {
     if list.is_empty() {
         return String::new();

@@ -28,13 +28,7 @@ pub(super) fn run<W: Write>(
     args: &ConsoleArgs,
 ) -> Result<(), Failure> {
     let request = LinkRequest { token: token(client, config, args)? };
-    let link: LoginLink = match client.post("/v1/session/link", &request) {
-        Err(ClientError::Rejected { code, .. }) if code == "no_such_path" => {
-            let text = "the site runs a version without the console: upgrade and restart it";
-            return Err(Failure::new(Exit::Environment, text));
-        }
-        response => response?,
-    };
+    let link: LoginLink = client.post("/v1/session/link", &request)?;
     let is_remote = config.this_site.is_none();
     screen.show(&link, |link| {
         let local = (!is_remote || link.console_url.is_none()).then_some(&link.url);
@@ -66,10 +60,8 @@ fn explain_tunnel(link: &LoginLink) {
 /// Fetches the cluster ID, which a profile does not contain.
 fn cluster_of(client: &Client) -> Result<u64, Failure> {
     let status: Status = client.get("/status")?;
-    let cluster = status.cluster.and_then(|hex| u64::from_str_radix(&hex, 16).ok());
-    cluster.ok_or_else(|| {
-        Failure::new(Exit::Environment, "the site reports no cluster ID: upgrade it")
-    })
+    let invalid = |_| Failure::new(Exit::Environment, "the site reports an invalid cluster ID");
+    u64::from_str_radix(&status.cluster, 16).map_err(invalid)
 }
 
 fn token(client: &Client, config: &AdminView, args: &ConsoleArgs) -> Result<String, Failure> {

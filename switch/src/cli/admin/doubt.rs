@@ -102,7 +102,7 @@ fn rows(items: &[InDoubt], now_ms: u64) -> String {
 }
 
 /// The amount that moved, or a dash if nothing moved or the log does not have the amount.
-pub(super) fn moved(reported: &LatestEvidence, currency: &str) -> String {
+fn moved(reported: &LatestEvidence, currency: &str) -> String {
     reported.moved.map_or("-".to_owned(), |moved| amount(moved, currency))
 }
 

@@ -1,13 +1,11 @@
 //! `payswitch admin drain` and `undrain`: moves a site's shards to the others, and back.
 
 use super::show::Screen;
-use crate::admin::api::{DrainDone, DrainOutcome, DrainPlan, DrainRequest, Status};
+use crate::admin::api::{DrainDone, DrainPlan, DrainRequest};
 use crate::admin::client::Client;
-use crate::admin::cluster::drain::{DRAIN_MAX, DRAIN_POLL, outcome};
 use crate::cli::{Exit, Failure};
 use clap::Args;
 use std::io::Write;
-use std::time::Instant;
 
 #[derive(Args, Debug)]
 pub(super) struct DrainArgs {
@@ -43,12 +41,8 @@ pub(super) fn run<W: Write>(
             None => screen.show(&plan, |plan| lines([&plan.text], plan.warning.as_deref())),
         };
     }
-    let before: Status = client.get("/status")?;
     let path = format!("/v1/drain?wait={waits}");
-    let mut response: DrainDone = client.post(&path, &DrainRequest { site, drained, force })?;
-    if drained && response.outcome.is_none() {
-        response.outcome = Some(poll_until_moved(client, site, &before)?);
-    }
+    let response: DrainDone = client.post(&path, &DrainRequest { site, drained, force })?;
     screen.show(&response, |DrainDone { done, outcome, warning }| {
         let finished = outcome.iter().filter(|it| it.left == 0).map(|it| &it.text);
         lines([done].into_iter().chain(finished), warning.as_deref())
@@ -60,17 +54,4 @@ pub(super) fn run<W: Write>(
 fn lines<'a>(lines: impl IntoIterator<Item = &'a String>, warning: Option<&str>) -> String {
     let lines = lines.into_iter().map(|line| format!("{line}\n"));
     lines.chain(warning.map(|text| format!("warning: {text}\n"))).collect()
-}
-
-/// Polls until the shards have moved, because a site before version 0.2.0 responds at once.
-fn poll_until_moved(client: &Client, site: u16, before: &Status) -> Result<DrainOutcome, Failure> {
-    let plan = DrainPlan { site, drained: true, ..DrainPlan::default() };
-    let started = Instant::now();
-    loop {
-        let outcome = outcome(&plan, before, &client.get("/status")?);
-        if outcome.left == 0 || started.elapsed() > DRAIN_MAX {
-            return Ok(outcome);
-        }
-        std::thread::sleep(DRAIN_POLL);
-    }
 }

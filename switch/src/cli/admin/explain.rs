@@ -1,6 +1,6 @@
 //! `payswitch admin explain`: finds a payment by any of its IDs, and shows its timeline.
 
-use super::lists::{is_earlier_version, remark};
+use super::lists::remark;
 use super::show::{Screen, amount, percent_encode, table, time};
 use super::{Exit, Failure, timeline};
 use crate::admin::api::{Explain, Hit, Lookup, UnusedLink};
@@ -61,20 +61,13 @@ pub(super) fn run<W: Write>(
 /// Fetches the timeline of a merchant's order.
 pub(super) fn fetch(client: &Client, mch: &str, order_id: &str) -> Result<Explain, ClientError> {
     let query = format!("mch={}&out_trade_no={}", percent_encode(mch), percent_encode(order_id));
-    match client.get(&format!("/v1/story?{query}")) {
-        Err(error) if is_earlier_version(&error) => client.get(&format!("/v1/explain?{query}")),
-        result => result,
-    }
+    client.get(&format!("/v1/story?{query}"))
 }
 
 /// Chooses the error of a failed search. `not_found` is from the lookup by merchant and order ID.
 fn lookup_failure(error: ClientError, not_found: Option<ClientError>) -> Failure {
     match (error, not_found) {
         (ClientError::Rejected { status: 400 | 404, .. }, Some(not_found)) => not_found.into(),
-        (error, None) if is_earlier_version(&error) => Failure::new(
-            Exit::Failed,
-            "this site runs an older version: give both the merchant ID and the order ID",
-        ),
         (error, _) => error.into(),
     }
 }

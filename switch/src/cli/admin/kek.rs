@@ -52,7 +52,7 @@ fn rewrap(client: &Client, status: &Status) -> Result<Done, ClientError> {
             progress = client.post("/v1/kek/rewrap", &RewrapRequest { shard, from })?;
         }
     }
-    let first = status.kek_check.as_deref().and_then(|all| all.split(',').next());
+    let first = status.kek_check.split(',').next();
     Ok(Done { done: format!("the stored secrets use key {}", first.unwrap_or_default()) })
 }
 

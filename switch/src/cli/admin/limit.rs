@@ -1,7 +1,7 @@
 //! `payswitch admin limit set`: changes a merchant's limits, permanently or temporarily.
 
 use super::Failure;
-use super::show::{Screen, now_ms};
+use super::show::Screen;
 use crate::admin::api::{LimitDone, LimitRequest};
 use crate::admin::client::Client;
 use crate::cli::duration::duration_ms;
@@ -64,7 +64,7 @@ pub(super) fn run<W: Write>(
     client: &Client,
     args: LimitArgs,
 ) -> Result<(), Failure> {
-    let response: LimitDone = client.post("/v1/limit", &args.request(now_ms()))?;
+    let response: LimitDone = client.post("/v1/limit", &args.request())?;
     screen.show(&response, |response| format!("{}\n", response.done))?;
     if let Some(warning) = response.warning {
         print_err(format_args!("warning: {warning}"));
@@ -77,12 +77,11 @@ pub(super) fn minor_units(text: &str) -> Result<i64, &'static str> {
 }
 
 impl LimitArgs {
-    fn request(self, now_ms: u64) -> LimitRequest {
+    fn request(self) -> LimitRequest {
         LimitRequest {
             mch: self.mch,
-            // Sites before version 0.2.0 do not know `for_ms`.
-            for_ms: None,
-            until_ms: self.for_ms.map_or(self.until_ms, |for_ms| now_ms + for_ms),
+            for_ms: self.for_ms,
+            until_ms: self.until_ms,
             pay_per_minute: self.limits.pay_per_minute,
             query_per_minute: self.limits.query_per_minute,
             refund_per_minute: self.limits.refund_per_minute,
@@ -111,7 +110,7 @@ mod tests {
 
     fn request(options: &str) -> Option<LimitRequest> {
         let args = ["set", "M1"].into_iter().chain(options.split(' '));
-        Command::try_parse_from(args).ok().map(|command| command.args.request(1_000))
+        Command::try_parse_from(args).ok().map(|command| command.args.request())
     }
 
     #[test]
@@ -130,7 +129,7 @@ mod tests {
         ];
         for (options, until_ms) in cases {
             let request = request(&format!("--burst 3{options}"));
-            assert_eq!(request.map(|request| request.until_ms), until_ms, "{options}");
+            assert_eq!(request.map(|request| request.end_ms(1_000)), until_ms, "{options}");
         }
     }
 

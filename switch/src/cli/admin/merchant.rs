@@ -199,12 +199,9 @@ fn text(shown: &MerchantInUse) -> String {
     }));
     let lost = "none; the default is only for merchants without an account at any wallet";
     rows.extend(lost_wallets.iter().map(|it| (format!("account {it}"), lost.to_owned())));
-    // A site of an earlier version does not report today's usage.
-    if *day_ends_ms > 0 {
-        let sums: Vec<_> = today.iter().map(list::day_use).collect();
-        let value = format!("{}; the day ends {}", list(&sums, "nothing"), time(*day_ends_ms));
-        rows.push(("used today".to_owned(), value));
-    }
+    let sums: Vec<_> = today.iter().map(list::day_use).collect();
+    let value = format!("{}; the day ends {}", list(&sums, "nothing"), time(*day_ends_ms));
+    rows.push(("used today".to_owned(), value));
     let mut before = limits(&merchant.limits);
     rows.extend(before.rows());
     for later in &merchant.later {

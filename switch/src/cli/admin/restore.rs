@@ -145,10 +145,8 @@ fn import_period(client: &Client, account: &str) -> Result<Done, Failure> {
     let RestorePlan { mut channels, offers_end_ms, .. } = client.get("/v1/restore/plan")?;
     channels.retain(|it| it.former_accounts.iter().any(|it| it == account));
     if channels.is_empty() {
-        let why = format!(
-            "no restore window reports {account} as a former account: check its spelling, and \
-             that every site is upgraded"
-        );
+        let why =
+            format!("no restore window reports {account} as a former account: check its spelling");
         return Err(Failure::new(Exit::Failed, why));
     }
     // A period is the last batch of an import, so it would complete any that has begun.

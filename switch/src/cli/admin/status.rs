@@ -23,7 +23,7 @@ pub(super) fn text(status: &Status) -> String {
         + &figures(status)
 }
 
-/// Formats the replication lags. Empty for a single site, or one of an older version.
+/// Formats the replication lags. Empty for a single site.
 fn lags(status: &Status) -> String {
     if status.sites.iter().all(|site| site.lag_s.is_none()) {
         return String::new();
@@ -73,17 +73,14 @@ fn site_line(site: &SiteStatus, shards: &[ShardStatus]) -> String {
 }
 
 fn alarms(status: &Status) -> String {
-    match status.alarms.as_deref() {
-        None => format!("Alarms are unknown: site {} runs an older version.\n", status.site),
-        Some([]) => "No active alarms.\n".to_owned(),
-        Some(alarms) => {
-            let mut alarms = Vec::from_iter(alarms);
-            // Alarms arrive grouped by site. Show the urgent ones first.
-            alarms.sort_by_key(|alarm| alarm.severity != Severity::Page.name());
-            let head = "Active alarms (page: act now; ticket: next working day):\n";
-            alarms.into_iter().fold(head.to_owned(), |text, it| text + &alarm(it))
-        }
+    if status.alarms.is_empty() {
+        return "No active alarms.\n".to_owned();
     }
+    let mut alarms = Vec::from_iter(&status.alarms);
+    // Alarms arrive grouped by site. Show the urgent ones first.
+    alarms.sort_by_key(|alarm| alarm.severity != Severity::Page.name());
+    let head = "Active alarms (page: act now; ticket: next working day):\n";
+    alarms.into_iter().fold(head.to_owned(), |text, it| text + &alarm(it))
 }
 
 fn alarm(RaisedAlarm { name, severity, text, since_ms, command, .. }: &RaisedAlarm) -> String {
@@ -104,7 +101,7 @@ fn restore_steps(status: &Status) -> String {
     format!("Action needed to finish the restore:\n  {}\n\n", steps.join("\n  "))
 }
 
-/// The steps that end the drains of an earlier version's recovery, which opened no window.
+/// The steps that end the drains of a recovery that opened no window.
 fn unreleased(status: &Status) -> impl Iterator<Item = String> {
     status.channels.iter().filter_map(|channel| {
         let id = channel.number;
@@ -146,9 +143,7 @@ fn figures(status: &Status) -> String {
     if let Some(namespace) = &status.namespace {
         let _ = writeln!(text, "namespace of provider IDs: {namespace}");
     }
-    if !status.level.text.is_empty() {
-        let _ = writeln!(text, "{}", status.level.text);
-    }
+    let _ = writeln!(text, "{}", status.level.text);
     let head = [
         "shard",
         "role",
@@ -260,12 +255,10 @@ fn routes(status: &Status) -> String {
             let _ = writeln!(text, "channel {id} is {state}, by {operator} since {since}");
         }
     }
-    if let Some(routes) = &status.routes {
-        let _ = writeln!(text, "routes: digest {}", routes.digest);
-        if !routes.wait_for_restart.is_empty() {
-            let _ =
-                writeln!(text, "restart needed to apply: {}", routes.wait_for_restart.join(", "));
-        }
+    let routes = &status.routes;
+    let _ = writeln!(text, "routes: digest {}", routes.digest);
+    if !routes.wait_for_restart.is_empty() {
+        let _ = writeln!(text, "restart needed to apply: {}", routes.wait_for_restart.join(", "));
     }
     text
 }
@@ -310,7 +303,7 @@ mod tests {
         for (operator, step) in steps {
             let drained = Some(DrainStatus { operator: operator.into(), ..Default::default() });
             let channels = vec![ChannelStatus { number: 4, drained, ..Default::default() }];
-            let shown = text(&Status { channels, alarms: Some(Vec::new()), ..Status::default() });
+            let shown = text(&Status { channels, ..Status::default() });
             assert_eq!(shown.contains("Action needed"), !step.is_empty(), "{shown}");
             assert!(shown.contains(step), "{shown}");
         }
@@ -336,7 +329,7 @@ mod tests {
                 site(3, SiteState::Unreachable, Some(1_766_437_200_000), 0),
             ],
             shards: vec![ShardStatus { shard: 7, ..shard }],
-            alarms: Some(vec![raised("Manual", "ticket"), raised("DiskFull", "page")]),
+            alarms: vec![raised("Manual", "ticket"), raised("DiskFull", "page")],
             ..Status::default()
         };
         let shown = text(&status);
@@ -351,9 +344,7 @@ mod tests {
         let row = shown.lines().find(|line| line.contains("leader ") && line.contains("41"));
         assert!(row.is_some_and(|row| row.trim_start().starts_with('7')), "{shown}");
 
-        status.alarms = Some(Vec::new());
+        status.alarms.clear();
         assert_eq!(text(&status).lines().nth(4), Some("No active alarms."));
-        status.alarms = None;
-        assert!(text(&status).contains("Alarms are unknown"), "silence is not health");
     }
 }

@@ -12,7 +12,6 @@ use super::member::{self, POLL, STALL_TIMEOUT};
 use super::{Exit, Failure, Screen, print};
 use crate::admin::api::{Done, ShardStatus, SiteState, SiteStatus, Status, SwitchStep};
 use crate::admin::client::Client;
-use crate::engine::Level;
 
 /// A shard that takes longer than this reports its progress.
 const REPORT_EVERY: Duration = Duration::from_secs(3);
@@ -97,9 +96,6 @@ fn leaders<'s>(status: &'s Status, voters: &[u16]) -> Vec<&'s SiteStatus> {
 
 /// Finds what would stop the switch halfway, or fail payments after it.
 fn check(status: &Status, voters: &[u16]) -> Result<(), String> {
-    if status.level.in_force < Level::FORCED_REMOVALS.number() {
-        return Err(format!("a switch needs format level 10, but {}", status.level.text));
-    }
     if let Some(site) = voters.iter().find(|site| !members(status).contains(site)) {
         return Err(format!("site {site} is not a member, or not yet of every shard"));
     }
@@ -256,12 +252,16 @@ mod tests {
 
     /// Site 1 leads the only shard.
     fn status(states: &[&str]) -> Status {
-        let site = |(site, state): (u16, _)| json!({ "site": site, "state": state, "leads": u8::from(site == 1) });
-        let sites = Vec::from_iter((1..).zip(states).map(site));
+        let site = |(site, state): (u16, _)| SiteStatus {
+            site,
+            state: serde_json::from_value(json!(state)).unwrap(),
+            leads: (site == 1).into(),
+            ..SiteStatus::default()
+        };
         let voters = (1..=states.len() as u16).collect();
-        let mut status = Status {
+        Status {
             site: 1,
-            sites: serde_json::from_value(sites.into()).unwrap(),
+            sites: (1..).zip(states).map(site).collect(),
             shards: vec![ShardStatus { voters, leader: 1, ..ShardStatus::default() }],
             channels: vec![ChannelStatus {
                 name: "wallet".into(),
@@ -269,9 +269,7 @@ mod tests {
                 ..ChannelStatus::default()
             }],
             ..Status::default()
-        };
-        status.level.in_force = Level::NEWEST.number();
-        status
+        }
     }
 
     #[test]
@@ -306,7 +304,5 @@ mod tests {
         assert_eq!(check(&status, &[1, 5]), Ok(()));
         status.shards[0].leader = 0;
         rejects(&status, &[1], "needs a majority");
-        status.level.in_force = 9;
-        rejects(&status, &[1], "format level 10");
     }
 }

@@ -1,11 +1,9 @@
 //! Formats a payment's state and timeline. The site supplies the sentences.
 
-use super::doubt::{moved, payout_warning};
+use super::doubt::payout_warning;
 use super::lists::remark;
 use super::show::{amount, table, time};
-use crate::admin::api::{
-    CardIds, Explain, ExplainRecord, ExplainText, LatestEvidence, ProviderResponse, Story,
-};
+use crate::admin::api::{CardIds, Explain, ExplainRecord, ExplainText, ProviderResponse, Story};
 use crate::engine::text::Printable;
 
 /// With `records`, the timeline shows the raw log records instead of sentences.
@@ -18,8 +16,7 @@ pub(super) fn text(explain: &Explain, records: bool) -> String {
     };
     let mut parts: Vec<_> = parts.map(paragraph).collect();
     if !explain.records.is_empty() {
-        // A site of an earlier version makes no sentences.
-        parts.push(timeline_table(&explain.records, records || story.sentence.is_empty()));
+        parts.push(timeline_table(&explain.records, records));
     }
     if !explain.responses.is_empty() {
         parts.push(response_table(&explain.responses));
@@ -54,7 +51,7 @@ fn head(explain: &Explain) -> Vec<String> {
             "no payment: the order was cancelled before its payment request arrived. Its ID is \
              closed {end}"
         ));
-    } else if !story.sentence.is_empty() {
+    } else {
         let end = match (story.finished_at_ms, story.executes_by_ms) {
             (0, None) => String::new(),
             (0, Some(by_ms)) => format!(", may execute until {}", time(by_ms)),
@@ -65,12 +62,6 @@ fn head(explain: &Explain) -> Vec<String> {
             story.sentence.clone(),
             format!("method {method}, scene {scene}, created {begin}{end}"),
         ]);
-    } else if let Some(reported @ LatestEvidence { statement, channel_ref, .. }) = &explain.evidence
-    {
-        let (requested, moved) = (money(explain.amount), moved(reported, &explain.currency));
-        let line =
-            format!("requested {requested}, charged {moved}, result {statement} {channel_ref}");
-        lines.push(line.trim_end().to_owned());
     }
     lines.extend(
         story.silent.iter().map(|it| remark(it, "showing the local copy, which may be stale")),
@@ -136,13 +127,13 @@ fn ids(ours: &str, card: Option<&CardIds>, theirs: &str, account: &str) -> Strin
 
 /// Notes on what the timeline lacks.
 fn gaps(explain: &Explain) -> Vec<String> {
-    let has_no_tags = !explain.story.tags_known && !explain.story.sentence.is_empty();
     let gaps = [
         explain.beginning_gone.then_some(
             "the timeline is incomplete: older records were deleted from the log (retention: \
              log.keep_mib, log.archive_mib)",
         ),
-        has_no_tags.then_some("its tags are unknown: no reachable site has them in its books"),
+        (!explain.story.tags_known)
+            .then_some("its tags are unknown: no reachable site has them in its books"),
         explain
             .excerpt
             .then_some("the timeline may omit records; `payswitch log dump` prints all of them"),

@@ -65,7 +65,7 @@ fn of_running_site(
     if made > 0 && made != configured {
         return Err(ReadLogError::Mismatch(LogMismatch::Shards { configured, made }.to_string()));
     }
-    let found = status.cluster.as_deref().and_then(|hex| u64::from_str_radix(hex, 16).ok());
+    let found = u64::from_str_radix(&status.cluster, 16).ok();
     if let Some(found) = found.filter(|found| *found != config.cluster) {
         let cause = storage::DamageCause::Cluster { found, configured: config.cluster };
         return Err(ReadLogError::Mismatch(format!("the running site {cause}")));
@@ -83,15 +83,9 @@ fn is_safe_rotation(config: &Config, running: &str, file: &str) -> bool {
 }
 
 fn key_warning(config: &Config, kek: &Kek, status: &Status) -> Option<String> {
-    let file = config.keys.kek.display();
-    let Some(running) = &status.kek_check else {
-        return Some(format!(
-            "cluster and {file} were not compared with the log: the running site is an older \
-             version. Check again when it has stopped"
-        ));
-    };
+    let (file, running) = (config.keys.kek.display(), &status.kek_check);
     let name = Alarm::MerchantsLockedOut.row().name;
-    let is_locked_out = status.alarms.iter().flatten().any(|alarm| alarm.name == name);
+    let is_locked_out = status.alarms.iter().any(|alarm| alarm.name == name);
     match (*running == kek.check_value(), is_locked_out) {
         (true, false) => None,
         (true, true) => Some(format!(

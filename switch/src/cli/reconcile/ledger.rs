@@ -73,31 +73,22 @@ impl Site {
         Client::new(config).map(Self).map_err(|error| Failure::new(Exit::Usage, error))
     }
 
-    /// Returns `None` if the site runs an earlier version that lacks the path.
-    fn get_if_supported<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, String> {
-        match self.0.get(path) {
-            Err(ClientError::Rejected { code, .. }) if code == "no_such_path" => Ok(None),
-            response => response.map(Some).map_err(|error| error.to_string()),
-        }
+    fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
+        self.0.get(path).map_err(|error| error.to_string())
     }
 
     fn page(&self, query: &str) -> Result<Page, String> {
-        self.0.get(&format!("/v1/books/lines?{query}")).map_err(|error| error.to_string())
+        self.get(&format!("/v1/books/lines?{query}"))
     }
 }
 
 impl Ledger for Site {
     fn acceptances(&mut self, day: Day) -> Result<Vec<AcceptedDay>, String> {
-        Ok(self.get_if_supported(&format!("/v1/bills/acceptances?day={day}"))?.unwrap_or_default())
+        self.get(&format!("/v1/bills/acceptances?day={day}"))
     }
 
     fn accounts(&mut self) -> Result<Option<BTreeSet<String>>, String> {
-        self.get_if_supported("/v1/account/known")
-    }
-
-    fn level(&mut self) -> Result<Option<u16>, String> {
-        let status: Status = self.0.get("/status").map_err(|error| error.to_string())?;
-        Ok(status.shards.iter().map(|it| it.level).max())
+        self.get("/v1/account/known").map(Some)
     }
 
     fn sent_rrn(&mut self, record: &BookRecord) -> Result<Option<String>, String> {
@@ -124,7 +115,7 @@ impl Ledger for Site {
     }
 
     fn namespace(&mut self) -> Result<Namespace, String> {
-        let status: Status = self.0.get("/status").map_err(|error| error.to_string())?;
+        let status: Status = self.get("/status")?;
         let Some(hex) = status.namespace else { return Ok(Namespace::NONE) };
         hex.parse().map_err(|error| format!("the site reported an invalid namespace: {error}"))
     }

@@ -51,11 +51,12 @@ fn alert_rules_are_the_table_of_alarms() {
 }
 
 #[test]
-fn every_label_of_a_sentence_is_filled() {
+fn every_sentence_has_its_labels_filled_and_no_colon() {
     for alarm in Alarm::ALL {
         let row = alarm.row();
         let text = template(row.sentence).replace("{{ $", "").replace(" }}", "");
         assert!(!text.contains(['{', '}']), "{text}");
+        assert!(!row.sentence.contains(": "), "a colon begins the detail: {text}");
     }
 }
 
@@ -69,17 +70,6 @@ fn the_runbook_explains_every_alarm_in_the_same_order() {
     for (alarm, heading) in Alarm::ALL.iter().zip(explained) {
         let anchor = format!("/RUNBOOK.md#{}", heading.to_lowercase().replace(' ', "-"));
         assert!(runbook_entry(alarm.row().name).ends_with(&anchor), "{anchor}");
-    }
-}
-
-/// Version 0.3.0 shows gateways the text before ": ", except for two alarms with private labels.
-#[test]
-fn released_sites_can_redact_every_sentence() {
-    for alarm in Alarm::ALL {
-        let sentence = alarm.row().sentence;
-        assert!(!sentence.contains(": "), "{sentence}");
-        assert_eq!(sentence.contains("{webhook}"), *alarm == Alarm::WebhookStalled);
-        assert_eq!(sentence.contains("{shown_to}"), *alarm == Alarm::CertificateEnds);
     }
 }
 

@@ -1,8 +1,9 @@
 use std::fs;
 
 use super::*;
-use crate::bills::folder;
+use crate::admin::api::AcceptBillRequest;
 use crate::bills::tests::{Fixture, hours};
+use crate::bills::{ReconcileError, folder};
 
 /// Returns one reconciled day with two differences.
 fn reconciled() -> (Fixture, BillFiles, AcceptBillRequest) {
@@ -19,8 +20,8 @@ fn search(limit: usize) -> BillSearch {
 }
 
 #[test]
-fn only_the_differences_that_were_shown_are_accepted() {
-    let (mut office, files, mut request) = reconciled();
+fn a_day_has_its_report_and_a_fingerprint_that_changes_with_its_differences() {
+    let (mut office, files, request) = reconciled();
     let BillDetails { result, report, .. } = files.details(&request.id).unwrap();
     let report = report.unwrap();
     assert_eq!((result.state, result.differences), (BillState::Differs, 2));
@@ -29,19 +30,7 @@ fn only_the_differences_that_were_shown_are_accepted() {
 
     office.book_a_wrong_amount();
     office.compare(hours(36)).unwrap();
-    assert_eq!(files.accept(&request, "anna"), Err(BillError::Changed));
-    request.fingerprint = files.details(&request.id).unwrap().result.fingerprint;
-    assert_eq!(files.accept(&request, "anna"), Ok(()));
-    assert!(matches!(files.accept(&request, "ben"), Err(BillError::Rejected(_))));
-    assert_eq!(office.compare(hours(36)).unwrap().accepted.unwrap().by, "anna");
-    assert_eq!(files.list(&search(10)).days[0].state, BillState::Accepted);
-}
-
-#[test]
-fn an_account_that_is_being_reconciled_is_not_accepted() {
-    let (office, files, request) = reconciled();
-    let _running = office.reconciler(hours(36));
-    assert!(matches!(files.accept(&request, "anna"), Err(BillError::Unavailable(_))));
+    assert_ne!(files.details(&request.id).unwrap().result.fingerprint, request.fingerprint);
 }
 
 #[test]
@@ -99,15 +88,16 @@ fn an_unknown_account_creates_no_folder() {
     let before = entries();
     for account in ["2021", "../2021", ""] {
         request.id.account = account.into();
-        assert_eq!(files.accept(&request, "anna"), Err(BillError::NotFound));
+        assert_eq!(files.details(&request.id).err(), Some(BillError::NotFound));
     }
     assert_eq!(entries(), before);
 }
 
 #[test]
 fn a_list_puts_overdue_days_first_and_reports_what_it_lacks() {
-    let (_office, files, request) = reconciled();
-    files.accept(&request, "anna").unwrap();
+    let (office, files, request) = reconciled();
+    let day = request.id.day.parse().unwrap();
+    office.reconciler(now_ms()).accept(day, "anna".into(), request.note).unwrap();
     let (provider, account) = ("alipay".into(), "2021".into());
     let expected_from = Some(Day::of(now_ms()).plus(-400));
     let stopped = Results { provider, account, expected_from, ..Results::default() };

@@ -2,8 +2,7 @@
 //!
 //! The channel's link encrypts ("wraps") the token before the engine sees an offer, and the
 //! dispatcher restores it in each response. An offer's signature covers the token, so the offer
-//! stores its own copy: the account's token may be renewed later. Tokens exist only from format
-//! level 8, at which every leader can restore them.
+//! stores its own copy: the account's token may be renewed later.
 //!
 //! The stored text is `|MERCHANT|ACCOUNT|WRAPPED|TEXT`, where `|` is NUL and also stands for the
 //! token in `TEXT`.

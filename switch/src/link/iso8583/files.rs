@@ -1,6 +1,5 @@
 //! Reads a card channel's profile and certificates. `payswitch check` and a starting site share
-//! this code. Mistakes that earlier releases accepted fail the check, but are only logged at
-//! startup.
+//! this code. A profile's mistakes fail the check, but are only logged at startup.
 
 use crate::channel::iso8583::{Acquirer, Profile};
 use crate::channel::{AccountCertificate, FileError, Files};

@@ -8,12 +8,9 @@ impl NodeControl {
     /// Checks that these keys may replace the site's.
     ///
     /// # Errors
-    /// A secret would become unreadable, here or for a site of an earlier version.
+    /// A secret would become unreadable.
     pub async fn check_kek(&self, fresh: &Kek) -> Result<(), String> {
         let (file, mut removed) = (fresh.check_value(), self.keys.split());
-        if fresh.split().len() > removed.len() {
-            self.report().levels.in_force.check_key_rotation().map_err(|it| it.message)?;
-        }
         removed.retain(|key| !has_keys(&file, &key.check_value()));
         let usage =
             inspect::kek::usage(self.engines(), removed).await.map_err(|it| it.to_string())?;

@@ -9,7 +9,7 @@ use super::{NodeControl, rejected, sites};
 use crate::admin::api::MemberProgress;
 use crate::admin::control::{ControlError, PendingReply};
 use crate::clock;
-use crate::engine::{Level, RejectKind};
+use crate::engine::RejectKind;
 use crate::queues::exchange::Item;
 use crate::replica::{ChangeError, ChangeOrigin, Replica, Stage};
 
@@ -48,12 +48,6 @@ impl NodeControl {
         shard: u16,
         voters: u64,
     ) -> PendingReply<MemberProgress> {
-        // An earlier version could neither finish a switch nor recover without its vote.
-        let levels = self.report().levels;
-        if levels.in_force < Level::FORCED_REMOVALS {
-            let text = format!("a switch needs format level 10, but {levels}");
-            return rejected(RejectKind::Level.because(text).into());
-        }
         self.step(operator, shard, move |replica, by| {
             progress(replica.seek_voters(voters, by), "the votes have moved")
         })

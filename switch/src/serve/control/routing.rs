@@ -28,7 +28,7 @@ pub(super) struct RoutesInUse {
 impl RoutesInUse {
     pub(super) fn of(config: &Config, wait_for_restart: Vec<String>) -> Self {
         let rates = config.channel_rates().into_iter().map(|(id, rate)| format!("{id}={rate}"));
-        let rates = Some(Vec::from_iter(rates).join(","));
+        let rates = Vec::from_iter(rates).join(",");
         let status = RoutesStatus { digest: config.routes_digest(), rates, wait_for_restart };
         let default =
             RouteSection { channels: config.default_route.clone(), ..RouteSection::default() };
@@ -67,7 +67,7 @@ impl NodeControl {
     pub fn use_routes(&self, config: &Config, wait_for_restart: Vec<String>) {
         let fresh = RoutesInUse::of(config, wait_for_restart);
         if fresh.status.rates != self.routes().status.rates {
-            let rates = fresh.status.rates.as_deref().filter(|it| !it.is_empty());
+            let rates = Some(fresh.status.rates.as_str()).filter(|it| !it.is_empty());
             tracing::info!(
                 "reload: charges_per_second by channel ID: {}",
                 rates.unwrap_or("no limits")

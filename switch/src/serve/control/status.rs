@@ -203,14 +203,14 @@ impl NodeControl {
         });
         let status = Status {
             site: self.site,
-            cluster: Some(format!("{:016x}", self.cluster)),
-            kek_check: Some(self.keys.check_value()),
+            cluster: format!("{:016x}", self.cluster),
+            kek_check: self.keys.check_value(),
             version: env!("CARGO_PKG_VERSION").into(),
             uptime_s: self.started.elapsed().as_secs(),
-            sample_age_ms: Some(clock::mono_us().saturating_sub(report.at_us).div_ceil(1000)),
+            sample_age_ms: clock::mono_us().saturating_sub(report.at_us).div_ceil(1000),
             ready: reason.is_empty(),
             reason,
-            alarms: None,
+            alarms: Vec::new(),
             limited_merchants: limited_merchants(&report),
             messages_lost: messages::lost(),
             http_shed: self.http_metrics.get().map_or(0, |http| http.shed()),
@@ -220,9 +220,9 @@ impl NodeControl {
             shards: shards.collect(),
             channels: channels.collect(),
             unserved: Vec::new(),
-            routes: Some(self.routes().status),
+            routes: self.routes().status,
             tokens_digest: self.tokens_digest.lock().ok().and_then(|it| it.clone()),
-            passkeys_digest: Some(self.passkeys_digest.clone()),
+            passkeys_digest: self.passkeys_digest.clone(),
             certificates: self.certificates.status(metrics.channels()),
             log: LogStatus {
                 backend: report

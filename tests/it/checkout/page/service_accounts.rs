@@ -27,7 +27,7 @@ fn a_merchant_with_its_own_appid_is_paid_inside_wechat_once_its_secret_is_stored
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
 fn the_form_keeps_shows_and_deletes_a_secrets_pair() {
-    let mut it = Fixture::of(World::with_own_appid(|it| it.set("log.first_level", 13)));
+    let mut it = Fixture::of(World::with_own_appid(|it| it));
     tests::done(&it.world.put_keys("app_secret=own.secret"));
     let console = it.browser.log_in(&it.world.deployment.login_link("admin"));
     let edit = |it: &mut Fixture| {
@@ -39,10 +39,6 @@ fn the_form_keeps_shows_and_deletes_a_secrets_pair() {
     };
     edit(&mut it);
     it.browser.fill("wechatpay.appids.page", MINI_PROGRAM);
-    it.browser.click("Save");
-    it.browser.shows("dialog .told", &format!("AppSecret belongs to {APPID}"));
-    it.world.admin("level raise");
-    wait_until("level 14", || !it.world.deployment.of_shards(1, "level").contains(&13));
     it.browser.confirm("Save", "has accepted the new keys");
 
     // The form sends `appids.page` with a new secret too.

@@ -109,7 +109,7 @@ fn status(mut status: Status) -> Status {
     for load in status.channels.iter_mut().filter_map(|channel| channel.load.as_mut()) {
         (load.merchants, load.quotas, load.suspended_quotas) = Default::default();
     }
-    status.alarms = status.alarms.map(alarms);
+    status.alarms = alarms(status.alarms);
     // The digest would confirm a guessed token.
     status.tokens_digest = None;
     let private = private_audiences();
@@ -123,21 +123,12 @@ fn alarms(all: Vec<RaisedAlarm>) -> Vec<RaisedAlarm> {
 
 /// Rebuilds an alarm from the table and its public labels, so that none of its free text remains.
 /// Where that is impossible, as for a site of another version, the text is the alarm's name.
-fn alarm(RaisedAlarm { name, severity, since_ms, labels, .. }: RaisedAlarm) -> RaisedAlarm {
-    let mut labels = labels.unwrap_or_default();
+fn alarm(RaisedAlarm { name, severity, since_ms, mut labels, .. }: RaisedAlarm) -> RaisedAlarm {
     labels.retain(|label, _| PUBLIC_LABELS.contains(&label.as_str()));
     let known = Alarm::ALL.iter().copied().find(|it| it.row().name == name);
     let text = known.and_then(|it| alarm_text(it, &labels)).unwrap_or_else(|| name.clone());
     let command = known.map_or("", |it| it.row().command).to_owned();
-    RaisedAlarm {
-        name,
-        severity,
-        text,
-        since_ms,
-        command,
-        labels: Some(labels),
-        detail: String::new(),
-    }
+    RaisedAlarm { name, severity, text, since_ms, command, labels, detail: String::new() }
 }
 
 fn alarm_text(alarm: Alarm, labels: &BTreeMap<String, String>) -> Option<String> {
@@ -162,7 +153,7 @@ mod tests {
             let current = ActiveAlarm::new(*alarm, &labels, "M77".to_owned()).since(0);
             let reworded =
                 RaisedAlarm { text: "M77".into(), command: "M77".into(), ..current.clone() };
-            [current, RaisedAlarm { labels: None, ..reworded.clone() }, reworded]
+            [current, RaisedAlarm { labels: BTreeMap::new(), ..reworded.clone() }, reworded]
         });
         let (shown_to, file) = ("channel wallet".to_owned(), "M77.pem".to_owned());
         let load = Some(LoadStatus {
@@ -185,7 +176,7 @@ mod tests {
                 ..Default::default()
             }],
             reason: "M77".to_owned(),
-            alarms: Some(alarms.collect()),
+            alarms: alarms.collect(),
             limited_merchants: vec![LimitedMerchant { mch: "M77".into(), ..Default::default() }],
             certificates: vec![CertificateStatus { shown_to, file, ..Default::default() }],
             ..Status::default()

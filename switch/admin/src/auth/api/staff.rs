@@ -50,10 +50,8 @@ pub struct StaffList {
     /// Ordered by name.
     pub people: Vec<StaffMember>,
     /// Whether all other names are rejected. Otherwise their certificates keep their own role.
-    #[serde(default)]
     pub enforced: bool,
     /// The roles of such certificates, if they have used a reachable site since it started.
-    #[serde(default)]
     pub unlisted: Unlisted,
     /// Changes that wait for a second operator. Only the leader of shard 0 knows them.
     pub proposals: Vec<StaffProposal>,

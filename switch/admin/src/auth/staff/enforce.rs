@@ -60,7 +60,7 @@ async fn check_sites(site: &Context, settings: &Settings) -> Result<(), ApiError
                 continue;
             }
             return Err(not_ready(format!(
-                "site {id} did not report its users: start or upgrade it, and check `admin` in its \
+                "site {id} did not report its users: start it, and check `admin` in its \
                  [[sites]] entry"
             )));
         };

@@ -44,7 +44,7 @@ pub struct ShardMove {
 pub struct DrainDone {
     /// What the log has recorded, as text.
     pub done: String,
-    /// The result of waiting. Present only with `wait=true`, if the site's version supports it.
+    /// The result of waiting. Present only with `wait=true`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<DrainOutcome>,
     /// Present if the other sites cannot commit without this one, so that stopping it would stop
@@ -74,8 +74,7 @@ pub struct DrainRequest {
     pub site: u16,
     /// `true` drains the site, so that it leads no shards; `false` undrains it.
     pub drained: bool,
-    /// Drains the site even if the others have full disks or cannot reach a channel in use. Older
-    /// versions reject this field.
+    /// Drains the site even if the others have full disks or cannot reach a channel in use.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }

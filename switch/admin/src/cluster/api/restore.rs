@@ -33,8 +33,8 @@ pub struct RestoreImportRequest {
 pub struct LostPeriod {
     /// `wechatpay`, `alipay`, `unionpay`, or `channel N`.
     pub provider: String,
-    /// An account as `GET /v1/restore/plan` names it; empty: all. From format level 13,
-    /// `MCHID/SUB_MCHID` or `ID/` covers only that former account, and does not count for `finish`.
+    /// An account as `GET /v1/restore/plan` names it; empty: all. `MCHID/SUB_MCHID` or `ID/`
+    /// covers only that former account, and does not count for `finish`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub account: String,
     /// Its start, Unix milliseconds.
@@ -182,7 +182,6 @@ pub struct Unclaimed {
     /// The first 1,000.
     pub charges: Vec<UnclaimedCharge>,
     /// Further charges, which `count` omits. Do not refund them.
-    #[serde(default)]
     pub foreign: Vec<ForeignCharges>,
 }
 
@@ -245,6 +244,5 @@ pub struct WindowStatus {
     /// Whether its imports are complete and cover the lost period.
     pub imported: bool,
     /// Whether `payswitch admin restore bills` finishes it.
-    #[serde(default)]
     pub has_bills: bool,
 }

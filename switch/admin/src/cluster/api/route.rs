@@ -11,8 +11,7 @@ pub struct ChannelDrainRequest {
     pub channel: u16,
     /// `true` stops new charges on the channel; `false` resumes them.
     pub drained: bool,
-    /// Schedules these maintenance windows instead, or cancels them if `drained` is `false`. Needs
-    /// format level 11; older sites reject the field.
+    /// Schedules these maintenance windows instead, or cancels them if `drained` is `false`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub windows: Option<Vec<MaintenanceWindow>>,
 }
@@ -99,8 +98,7 @@ pub struct RoutesStatus {
     /// 8 hex digits, equal at sites with equal `[[routes]]` and `default_route`.
     pub digest: String,
     /// Channel IDs with their `charges_per_second`, such as `2=30,3=100`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub rates: Option<String>,
+    pub rates: String,
     /// Changed configuration keys that the last reload could not apply. They need a restart.
     pub wait_for_restart: Vec<String>,
 }

@@ -10,12 +10,10 @@ use std::collections::BTreeMap;
 pub struct Status {
     /// This site.
     pub site: u16,
-    /// Cluster ID, 16 hex digits. Absent in older versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<String>,
-    /// The check values of its key-encryption keys, comma-separated. Absent in older versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kek_check: Option<String>,
+    /// Cluster ID, 16 hex digits.
+    pub cluster: String,
+    /// The check values of its key-encryption keys, comma-separated.
+    pub kek_check: String,
     /// The namespace of its provider IDs, 32 hex digits; absent: its log has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
@@ -23,30 +21,24 @@ pub struct Status {
     pub version: String,
     /// Seconds since start.
     pub uptime_s: u64,
-    /// The age of the figures of shards, channels and the log. Absent in older versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sample_age_ms: Option<u64>,
+    /// The age of the figures of shards, channels and the log.
+    pub sample_age_ms: u64,
     /// Whether the site is ready for payments.
     pub ready: bool,
     /// Why the site is not ready; empty if it is.
     pub reason: String,
-    /// Active alarms, the most urgent first. Absent in older versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub alarms: Option<Vec<RaisedAlarm>>,
+    /// Active alarms, the most urgent first.
+    pub alarms: Vec<RaisedAlarm>,
     /// Merchants that keep hitting a limit, in the shards that this site leads.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub limited_merchants: Vec<LimitedMerchant>,
     /// Log lines that were dropped because their reader was too slow.
-    #[serde(default)]
     pub messages_lost: u64,
     /// Payments that the site's own HTTP API server has rejected because it was overloaded.
-    #[serde(default)]
     pub http_shed: u64,
     /// The IDs of drained sites.
-    #[serde(default)]
     pub drained: Vec<u16>,
     /// Every site of the configuration, as this one sees it.
-    #[serde(default)]
     pub sites: Vec<SiteStatus>,
     /// Connectivity, with one entry for each member that has reported recently.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -58,17 +50,14 @@ pub struct Status {
     /// The payments that are rejected, because their channels are drained or down at all sites.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unserved: Vec<Unserved>,
-    /// The state of its routing rules. Absent in older versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub routes: Option<RoutesStatus>,
-    /// The digest of its `[[tokens]]`. Absent without an HTTP API, and in older versions.
+    /// The state of its routing rules.
+    pub routes: RoutesStatus,
+    /// The digest of its `[[tokens]]`. Absent without an HTTP API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokens_digest: Option<String>,
-    /// The digest of its passkey settings. Absent in older versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub passkeys_digest: Option<String>,
+    /// The digest of its passkey settings.
+    pub passkeys_digest: String,
     /// The certificates that the site presents.
-    #[serde(default)]
     pub certificates: Vec<CertificateStatus>,
     /// The log.
     pub log: LogStatus,
@@ -82,7 +71,6 @@ pub struct Status {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreStatus>,
     /// Format levels.
-    #[serde(default)]
     pub level: LevelStatus,
     /// Gateway connections.
     pub connections: u64,
@@ -135,9 +123,8 @@ pub struct RaisedAlarm {
     pub since_ms: u64,
     /// The command to run first.
     pub command: String,
-    /// The values in the text by name, such as `site` or `channel`. Absent before version 0.4.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub labels: Option<std::collections::BTreeMap<String, String>>,
+    /// The values in the text by name, such as `site` or `channel`.
+    pub labels: BTreeMap<String, String>,
     /// The end of the text, which may change while the alarm is active: a reason or a count.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
@@ -158,10 +145,8 @@ pub struct SiteStatus {
     /// Shards that it leads.
     pub leads: u64,
     /// Its leadership priority in force.
-    #[serde(default)]
     pub leader_priority: u8,
     /// Whether a log write there has taken over 5 seconds.
-    #[serde(default)]
     pub disk_hung: bool,
     /// The age of the oldest committed change that it lacks, in whole seconds; absent if unknown.
     /// A site that is cut off reports an upper bound for itself.
@@ -199,19 +184,14 @@ pub struct ShardStatus {
     /// Leading site, or 0 if none is known.
     pub leader: u16,
     /// Sites that vote.
-    #[serde(default)]
     pub voters: Vec<u16>,
     /// Sites that get the log without a vote.
-    #[serde(default)]
     pub learners: Vec<u16>,
     /// Only at the leader: sites that decline to lead, or would fail some of the shard's payments.
-    #[serde(default)]
     pub unfit_successors: Vec<u16>,
     /// Whether a change of voters is under way.
-    #[serde(default)]
     pub joint: bool,
     /// Format level.
-    #[serde(default)]
     pub level: u16,
     /// Raft term.
     pub term: u64,
@@ -220,7 +200,6 @@ pub struct ShardStatus {
     /// Highest applied index.
     pub applied: u64,
     /// Last block in its newest checkpoint, or 0 if there is none.
-    #[serde(default)]
     pub checkpoint: u64,
     /// Payments in memory.
     pub orders: u64,
@@ -229,21 +208,16 @@ pub struct ShardStatus {
     /// Payments in doubt, including unpaid orders.
     pub in_doubt: u64,
     /// Those of them that merely wait for their payer, or for a delayed charge to execute.
-    #[serde(default)]
     pub unpaid: u64,
     /// Those of `unpaid` that wait for a delayed charge.
-    #[serde(default)]
     pub delayed: u64,
     /// Payments that need a manual decision.
     pub manual: u64,
     /// Events that no gateway has acknowledged yet.
-    #[serde(default)]
     pub events: u64,
     /// The age of the oldest unacknowledged event, in seconds.
-    #[serde(default)]
     pub events_age_s: u64,
     /// Abandoned events that have not been resent.
-    #[serde(default)]
     pub events_given_up: u64,
 }
 
@@ -287,12 +261,10 @@ pub struct ChannelStatus {
     /// Whether it can take requests.
     pub up: bool,
     /// Whether no route has it, so that it gets no new payments.
-    #[serde(default)]
     pub unrouted: bool,
     /// The highest failure rate of its accounts and merchants, or 0 if it is healthy.
-    #[serde(default)]
     pub failing_percent: u8,
-    /// Its open breakers. Absent in older versions.
+    /// Its open breakers. Absent while the site starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub breakers: Option<BreakerList>,
     /// For a native channel, the first 16 hex digits of its newest connection's `tls-exporter`
@@ -310,7 +282,6 @@ pub struct ChannelStatus {
     #[serde(rename = "unanswered")]
     pub no_response: u64,
     /// Whether this site knows of a payment or refund that needed it in about the last hour.
-    #[serde(default)]
     pub recently_used: bool,
     /// Why the channel is disabled, if the log records a different provider under its ID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -334,7 +305,6 @@ pub struct ChannelStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub maintenance: Vec<DrainStatus>,
     /// Whether one is active. The channel then counts as drained.
-    #[serde(default)]
     pub in_maintenance: bool,
     /// How full it is at this site; absent if nothing limits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -432,8 +402,7 @@ pub struct CertificateStatus {
 pub struct LogStatus {
     /// `uring` or `blocking`.
     pub backend: String,
-    /// Its directory. Empty in older versions.
-    #[serde(default)]
+    /// Its directory.
     pub dir: String,
     /// Segment files.
     pub segments: u64,
@@ -442,10 +411,8 @@ pub struct LogStatus {
     /// Free bytes of the file system.
     pub disk_free_bytes: u64,
     /// Whether only the reserve is left: no new payment is admitted.
-    #[serde(default)]
     pub disk_full: bool,
     /// Whether writes repeatedly take over 250 ms.
-    #[serde(default)]
     pub disk_slow: bool,
     /// Median latency of a write with fdatasync, microseconds; absent before the first write.
     pub fsync_us_p50: Option<u64>,

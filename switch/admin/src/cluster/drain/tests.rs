@@ -102,7 +102,6 @@ fn a_drain_warns_if_the_others_cannot_commit() {
     ];
     for (change, expected) in cases {
         let mut before = with_wallet([Serves; 3], &[]);
-        before.status.level.in_force = Level::NEWEST.number();
         change(&mut before.status);
         let warning = before.plan(&DRAIN_1).warning.unwrap_or_default();
         assert!(
@@ -116,11 +115,6 @@ fn a_drain_warns_if_the_others_cannot_commit() {
     assert_eq!(five.plan(&DRAIN_1).warning, None);
     five.status.sites[2].disk_hung = true;
     assert!(five.plan(&DRAIN_1).warning.is_some());
-}
-
-#[test]
-fn a_drain_without_force_is_what_older_sites_accept() {
-    assert_eq!(serde_json::to_string(&DRAIN_1).unwrap(), r#"{"site":1,"drained":true}"#);
 }
 
 #[test]

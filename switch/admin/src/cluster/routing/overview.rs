@@ -17,7 +17,6 @@ use serde::Deserialize;
 #[derive(Deserialize)]
 struct SiteStats {
     status: Status,
-    #[serde(default)]
     approvals: Vec<Approvals>,
 }
 
@@ -59,11 +58,11 @@ fn combine(
         rule(index(at), it, obstacle, &mut channels)
     });
     let rules = rules.collect();
-    let digest = |of: &SiteStats| of.status.routes.as_ref().map(|routes| routes.digest.clone());
-    let differ = others.iter().filter(|it| digest(it).is_some() && digest(it) != digest(own));
+    let digest = &own.status.routes.digest;
+    let differ = others.iter().filter(|it| it.status.routes.digest != *digest);
     RoutesOverview {
         site: own.status.site,
-        digest: digest(own).unwrap_or_default(),
+        digest: digest.clone(),
         seconds: RECENT_S,
         rules,
         channels,
@@ -197,10 +196,7 @@ mod tests {
             site,
             sites: sites.collect(),
             channels: (1..).zip(up).map(channel).collect(),
-            routes: Some(RoutesStatus {
-                digest: (site / 3).to_string(),
-                ..RoutesStatus::default()
-            }),
+            routes: RoutesStatus { digest: (site / 3).to_string(), ..RoutesStatus::default() },
             ..Status::default()
         };
         SiteStats { status, approvals: approvals.collect() }

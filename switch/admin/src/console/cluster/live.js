@@ -7,21 +7,21 @@ import { redraw } from "./redraw.js";
 /**
  * @typedef {{ at_s: number, seconds: number, answers: number, refusals: number, times: number[] }} Step
  * @typedef {{ name: string, severity: "page" | "ticket", text: string, since_ms: number, command: string,
- *   labels?: Record<string, string>, detail?: string }} Alarm
- * @typedef {{ site: number, state: string, away_since_ms?: number, leads: number, disk_hung?: boolean, lag_s?: number }} SiteState
+ *   labels: Record<string, string>, detail?: string }} Alarm
+ * @typedef {{ site: number, state: string, away_since_ms?: number, leads: number, disk_hung: boolean, lag_s?: number }} SiteState
  * @typedef {{ to: number, up: boolean, via?: number, cause?: string, text: string }} Link
  * @typedef {{ site: number, links: Link[], unreachable_channels: string[], gateways: number, gateways_missing: boolean }} Reach
  * @typedef {{ shard: number, leader: number, orders: number, open: number, in_doubt: number, manual: number }} Shard
  * @typedef {{ number: number, name: string, up: boolean, in_flight: number, unanswered: number, misfit?: string, account_set?: string,
  *   load?: { limit: string, percent: number, full: boolean, merchants: { mch: string, requested: number, admitted: number }[] },
- *   drained?: { operator: string, since_ms: number }, unrouted?: boolean, undecryptable_accounts?: string[], rejected_app_secrets?: Record<string, number> }} Channel
+ *   drained?: { operator: string, since_ms: number }, unrouted: boolean, undecryptable_accounts?: string[], rejected_app_secrets?: Record<string, number> }} Channel
  * @typedef {{ shown_to: string, refused?: string, ends_at_ms: number | null, authority_ends_at_ms: number | null }} Certificate
- * @typedef {{ site: number, cluster?: string, version: string, uptime_s: number, ready: boolean, reason: string, sites: SiteState[],
+ * @typedef {{ site: number, cluster: string, version: string, uptime_s: number, ready: boolean, reason: string, sites: SiteState[],
  *   drained: number[], shards: Shard[], channels: Channel[], certificates: Certificate[], alarms: Alarm[], connections: number,
  *   reach?: Reach[], log: { disk_free_bytes: number, fsync_us_p99: number | null },
  *   unserved?: { wallet: string | null, methods: string[] }[] }} Status
  * @typedef {{ channel: string, recent: [number, number], hour_before: [number, number] }} Approvals
- * @typedef {{ at_ms: number, text: string, peer?: number | null }} Event
+ * @typedef {{ at_ms: number, text: string, peer: number | null }} Event
  * @typedef {{ listen: string, status: Status, steps: Step[], most_refused: string | null, approvals: Approvals[],
  *   events: Event[] }} Sample
  * @typedef {{ site: number, machine: string, sample?: Sample, why?: string }} Other
@@ -165,15 +165,14 @@ export function series(sites) {
 /** A site that this one reaches is not down, whatever `site` reports. @param {Alarm} alarm @param {number} site */
 function seen_from_here(alarm, site) {
   if (alarm.name !== "SiteAway") return alarm;
-  // Version 0.3 sends no labels. The only number in its text is the peer.
-  const peer = alarm.labels?.peer ?? /\d+/.exec(alarm.text)?.[0] ?? "";
+  const { peer } = alarm.labels;
   if (!answer?.own.status.sites.some(it => `${it.site}` === peer && it.state !== "away")) return alarm;
   const text = `site ${site} cannot reach site ${peer}`, command = "journalctl -u payswitch -r -g 'peer site'";
   return { ...alarm, name: "LinkDown", text, command, labels: { site: `${site}`, peer } };
 }
 
-/** Equal for alarms that differ only in their site. Those of version 0.3 have no labels. @param {Alarm} alarm */
-const problem_of = ({ name, text, labels, detail }) => JSON.stringify(labels ? [name, { ...labels, site: "" }, name === "AccountOut" ? text.split(": ")[1] : detail] : [name, text]);
+/** Equal for alarms that differ only in their site. @param {Alarm} alarm */
+const problem_of = ({ name, text, labels, detail }) => JSON.stringify([name, { ...labels, site: "" }, name === "AccountOut" ? text.split(": ")[1] : detail]);
 
 /** Alarms of all sites, the most urgent first. `also`: sites that have the same trouble. */
 export function alarms() {
@@ -186,7 +185,7 @@ export function alarms() {
       const trouble = problem_of(alarm);
       const known = all.get(trouble);
       if (!known) all.set(trouble, { ...alarm, also: [] });
-      else if (known.labels?.site !== alarm.labels?.site) known.also.push(site);
+      else if (known.labels.site !== alarm.labels.site) known.also.push(site);
     }
   }
   return [...all.values()].sort((a, b) => a.severity.localeCompare(b.severity));
@@ -194,13 +193,10 @@ export function alarms() {
 
 /** The last 20 events of all sites, the newest first. */
 export function events() {
-  const all = [...samples].flatMap(([site, { events }]) => events.map(({ at_ms, text, peer }) => {
-    // All sites report an unreachable peer in the same words. Version 0.3 sends no `peer`.
-    const of_another = peer === undefined ? text.startsWith("site ") : peer !== null;
-    return { at_ms, text: of_another ? text : `site ${site} ${text}` };
-  }));
+  // All sites report an unreachable peer in the same words.
+  const all = [...samples].flatMap(([site, { events }]) => events.map(({ at_ms, text, peer }) => ({ at_ms, text: peer === null ? `site ${site} ${text}` : text })));
   all.sort((a, b) => b.at_ms - a.at_ms);
-  const is_first = (/** @type {Event} */ event, /** @type {number} */ at) =>
+  const is_first = (/** @type {Omit<Event, "peer">} */ event, /** @type {number} */ at) =>
     !all.slice(0, at).some(other => other.text === event.text && other.at_ms - event.at_ms < 5000);
   return all.filter(is_first).slice(0, 20);
 }

@@ -21,7 +21,7 @@ import { SERVICES, set_name } from "./words.js";
  * @typedef {{ mcc: string, store_name: string, store_address: string }} Profile
  * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, is_lost?: boolean, shared_with: string[], missing_appid?: string, lacks_v2_key?: boolean, needs_receivers?: boolean, still_queried?: string[],
  *   is_global?: boolean, profile?: Profile }} Effect
- * @typedef {AccountChange & { operator: string, effects?: Effect[], until_ms?: number, expired?: boolean, durable?: boolean }} Proposal
+ * @typedef {AccountChange & { operator: string, effects?: Effect[], until_ms?: number, expired?: boolean }} Proposal
  * @typedef {{ items: Proposal[][], keys: Keys[], more: boolean, silent: { site: number }[] }} Proposals Each item has one proposal, or a default account's for each shard.
  */
 
@@ -77,7 +77,7 @@ export function describe_effect({ service: set, account, has_channel, is_default
     appid && !entered("app_secret") && !entered("appids.page").includes(appid) && t("Warning: {account} cannot be paid inside WeChat until appids.page lists {appid}, or it has an AppSecret.", { account, appid }),
     lacks_v2_key && !entered("api_v2_key") && v2_warning(account),
     needs_receivers && t("Warning: {account} inherits no receivers, so shares fail until you add them again with {command}.", { account, command: "payswitch admin receiver add" }),
-    ...still_queried.map(former => t("Warning: until the restore is finished, payments are rejected if queries fail at the former account {account}. If it is mistyped or closed, import any lost charges that it has, raise the format level if it is below 13, then run {command}.",
+    ...still_queried.map(former => t("Warning: until the restore is finished, payments are rejected if queries fail at the former account {account}. If it is mistyped or closed, import any lost charges that it has, then run {command}.",
       { account: former, command: `payswitch admin restore period ${former}` })),
   ];
   return html`${has_channel ? html`<br>${result} ${profile_text(profile)}` : nothing}${warnings.filter(Boolean).map(text => html`<br><b class="bad">${text}</b>`)}`;
@@ -158,12 +158,11 @@ const reject = (parts, action, after) => ask({
 
 /** @param {Proposal[]} parts @param {() => void} after */
 function proposal_notice(parts, after) {
-  const [{ operator, expired, until_ms, durable }] = parts, is_own = operator === session()?.name;
+  const [{ operator, expired, until_ms }] = parts, is_own = operator === session()?.name;
   const verb = expired ? t("Dismiss") : is_own ? t("Withdraw") : t("Reject");
   const deadline = expired ? t("This proposal has expired. To make the change, propose it again.")
     : until_ms && t("A second operator must approve it by {until}.", { until: minute(until_ms) });
-  return notice(expired ? "soft" : "wait", html`<span><b>${t("Proposed by {operator}:", { operator })}</b> ${describe(parts[0], parts[0].effects)}${aside(deadline)}
-    ${aside(!durable && t("Until the upgrade is finalised, a failover discards this proposal."))}</span>
+  return notice(expired ? "soft" : "wait", html`<span><b>${t("Proposed by {operator}:", { operator })}</b> ${describe(parts[0], parts[0].effects)}${aside(deadline)}</span>
     <div class="actions">${is_own || expired ? nothing : change_button(t("Approve"), () => approve(parts, after))}
       ${change_button(verb, () => reject(parts, verb, after))}</div>`);
 }

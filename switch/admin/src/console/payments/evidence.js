@@ -19,7 +19,7 @@ export function why_waiting({ cause, why, channel_down }) {
 export const payout_warning = ({ out_refund_no, kind }) => (out_refund_no && kind !== "CAPTURE" && kind !== "FINISH"
   ? t("It can still succeed. Before you pay it by hand, two operators must decide “It succeeded”.") : "");
 
-/** Sites of earlier versions send no `cause`, and do not mark authorisations. @param {InDoubt} item */
+/** @param {InDoubt} item */
 export function what_was_asked({ cause, kind, authorisation, channel_name: channel, amount, currency, asked }) {
   const code = kind === "FINISH" ? "finish" : kind ? "follow_up" : authorisation ? "authorise" : "charge";
   return (cause && by_code(`asked.${code}`, { channel, amount: money(amount, currency), what: word(kind ?? "", FOLLOW_UPS) })) || asked;

@@ -163,7 +163,7 @@ export async function get(path, parameters, signal) {
 export const post = async (path, body) => json(await request(path, { body, signal: AbortSignal.timeout(ANSWER_MAX_MS) }));
 
 /**
- * Posts a request that needs two operators. Sites of every version respond to the first with 202.
+ * Posts a request that needs two operators. The first gets 202.
  * @param {string} path @param {object} body @returns {Promise<{ done: string, pending: boolean }>}
  */
 export async function propose(path, body) {

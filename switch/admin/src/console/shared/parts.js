@@ -16,7 +16,6 @@ export * from "./widgets.js";
 const ADVICE = {
   unreachable: t("Check that it is running, or open another site's console."),
   no_books: t("Add [books] to its configuration, or open the console of a site that keeps them."),
-  no_such_path: t("This site runs an earlier version."),
 };
 
 /** @param {string} value */

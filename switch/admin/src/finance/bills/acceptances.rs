@@ -2,7 +2,7 @@
 //! are replicated, audited and backed up. Each site copies them into its own results, which keep
 //! them after the settings have dropped them.
 
-use super::{BillError, details, require_here, with_store};
+use super::{BillError, details};
 use crate::api::{AcceptBillRequest, AcceptedDay, BillAcceptance, BillId, BillState, Done};
 use crate::auth::session::now_ms;
 use crate::engine::record::EDIT_ITEMS_MAX;
@@ -15,7 +15,6 @@ use protocol::id::ShortText;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-const FORMAT_LEVEL_MIN: u16 = 9;
 const NOTE_BYTES_MAX: usize = 1_000;
 /// How long the response waits for the reconciling site to show the acceptance.
 const COPY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -104,12 +103,7 @@ pub(crate) async fn accept(
     let request = AcceptBillRequest { note, ..request };
     let BillId { provider, account, day, .. } = &request.id;
     let done = format!("accepted {day} of {provider} account {account}");
-    if site.control.status().shards.iter().any(|it| it.shard == 0 && it.level >= FORMAT_LEVEL_MIN) {
-        commit(&site, person, request).await?;
-    } else {
-        require_here(&site, request.id.site)?;
-        with_store(&site, move |store| store.accept(&request, person.as_str())).await?;
-    }
+    commit(&site, person, request).await?;
     site.live.add_event(&done);
     Ok(json(&Done { done }))
 }
@@ -125,7 +119,7 @@ async fn commit(
         return Err(BillError::Changed.into());
     }
     let BillId { provider, account, day, .. } = result.id;
-    // A day that was accepted at an earlier level may be accepted again, which replicates it.
+    // A day that was accepted only in a site's files may be accepted again, which replicates it.
     if matches!(result.state, BillState::Matched | BillState::Unfinished) {
         let why = format!("nothing to accept: {day} has no differences and is not overdue");
         return Err(RejectKind::BillResolved.because(why).into());

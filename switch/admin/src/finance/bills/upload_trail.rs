@@ -32,7 +32,7 @@ pub(crate) async fn sync_loop(site: Arc<Context>) {
         tokio::time::sleep(POLL).await;
         let status = site.control.status();
         for source in status.sites.iter().filter(|it| it.state != SiteState::NoMember) {
-            // The next round retries, also after the format level has risen.
+            // The next round retries.
             let _ = copy(&site, source.site, source.site == status.site).await;
         }
     }

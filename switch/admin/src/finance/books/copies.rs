@@ -36,7 +36,6 @@ pub(crate) struct TrailPart {
     /// The `after` of the next part; empty at the end.
     next: String,
     /// The trail may lack lines before this time, Unix milliseconds.
-    #[serde(default)]
     gap_ms: u64,
 }
 

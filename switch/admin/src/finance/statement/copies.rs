@@ -46,7 +46,7 @@ pub(crate) async fn sync_loop(site: Arc<Context>) {
 
 /// One bad bundle does not hold up the others.
 async fn pull(site: &Context, other: u16) -> Result<(), BillError> {
-    // A site that is down has its own alarm, and earlier versions have no bundles.
+    // A site that is down has its own alarm.
     let theirs = site.neighbours.get::<BundleVersions>(other, "/v1/statements/bundles", PAUSE);
     let Ok(theirs) = theirs.await else { return Ok(()) };
     let mut result = Ok(());

@@ -4,9 +4,7 @@
 //! history. It stays until it is approved, replaced or rejected, also after it has expired.
 
 use super::{AccountChange, effect, owner_of, requested_profile, requested_token, token_change};
-use crate::api::{
-    AccountProposal, AccountRequest, Done, LIST_ITEMS_MAX, RejectAccountRequest, StoreProfileView,
-};
+use crate::api::{AccountProposal, AccountRequest, Done, RejectAccountRequest, StoreProfileView};
 use crate::auth::session::now_ms;
 use crate::engine::RejectKind;
 use crate::engine::settings::{Change, Edit, Kind, Owner, Setting, Settings};
@@ -18,16 +16,12 @@ use axum::extract::{Extension, State};
 use protocol::id::ShortText;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap};
-use std::sync::{MutexGuard, PoisonError};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 pub(crate) const PART_PATH: &str = "/v1/proposed-accounts";
 /// How many proposals are listed with their effects. Each queries every shard.
 const EFFECTS_MAX: usize = 50;
-
-/// Proposals that exist only in the leader's memory, as is the case below format level 9.
-pub(super) type Unlogged = HashMap<Owner, Settings>;
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Proposal {
@@ -37,9 +31,6 @@ struct Proposal {
     until_ms: u64,
     /// The newest restore at the time. A later one may have lost the proposal's rejection.
     restore: u64,
-    /// The leader's term, if it is unlogged. It cannot be rejected at another leader.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    term: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     profile: Option<StoreProfileView>,
     /// The seller's wrapped token, which is the setting's secret; may be empty.
@@ -51,23 +42,12 @@ struct Proposal {
 struct ProposalContext {
     approval: Validity,
     restore: u64,
-    /// The Raft term of each shard.
-    terms: Vec<u64>,
 }
 
 impl ProposalContext {
     async fn at(site: &Context) -> Result<Self, ApiError> {
         let restore = wait(site.control.newest_restore()).await?;
-        let terms = site.control.status().shards.iter().map(|shard| shard.term).collect();
-        Ok(Self { approval: Validity::current(site), restore, terms })
-    }
-
-    fn shard(&self, owner: Owner) -> u16 {
-        owner.shard(self.terms.len().max(1) as u16)
-    }
-
-    fn term(&self, owner: Owner) -> u64 {
-        self.terms.get(usize::from(self.shard(owner))).copied().unwrap_or(0)
+        Ok(Self { approval: Validity::current(site), restore })
     }
 }
 
@@ -81,8 +61,8 @@ impl Proposal {
     }
 
     /// Returns the author, if the proposal can still be approved.
-    fn valid_author(&self, owner: Owner, now: &ProposalContext) -> Option<ShortText> {
-        if self.restore != now.restore || self.term.is_some_and(|term| term != now.term(owner)) {
+    fn valid_author(&self, now: &ProposalContext) -> Option<ShortText> {
+        if self.restore != now.restore {
             return None;
         }
         let left = Duration::from_millis(self.until_ms.checked_sub(now_ms())?);
@@ -100,96 +80,55 @@ impl Proposal {
     }
 }
 
-fn unlogged(site: &Context) -> MutexGuard<'_, Unlogged> {
-    site.account_approvals.unlogged.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// One owner's proposal for one provider, as it was read. A change fails if the proposal has
 /// changed since, so a rejection and an approval never both succeed.
 struct Slot<'a> {
     site: &'a Context,
     owner: Owner,
     provider: ShortText,
-    logged: Option<Proposal>,
-    unlogged: Option<Proposal>,
+    proposal: Option<Proposal>,
 }
 
 impl<'a> Slot<'a> {
     async fn read(site: &'a Context, owner: Owner, provider: ShortText) -> Result<Self, ApiError> {
-        let logged = Proposal::find(&settings::read_at_leader(site, owner).await?, provider);
-        let unlogged = unlogged(site).get(&owner).and_then(|it| Proposal::find(it, provider));
-        Ok(Self { site, owner, provider, logged, unlogged })
-    }
-
-    fn proposal(&self) -> Option<&Proposal> {
-        self.logged.as_ref().or(self.unlogged.as_ref())
+        let proposal = Proposal::find(&settings::read_at_leader(site, owner).await?, provider);
+        Ok(Self { site, owner, provider, proposal })
     }
 
     fn edit(&self, changes: Vec<Change>) -> Edit {
         Edit::new(self.owner, Settings::default(), changes)
     }
 
-    fn setting(&self, proposal: &Proposal) -> Result<Change, ApiError> {
-        let value = serde_json::to_string(proposal).map_err(|_| RejectKind::Internal)?;
-        Ok(Change::set(Kind::AccountProposal, self.provider.as_str(), &value, &proposal.token))
-    }
-
-    fn removal(&self) -> Change {
-        Change::remove(Kind::AccountProposal, self.provider.as_str())
-    }
-
     async fn commit(&self, operator: ShortText, edit: Edit) -> Result<(), ApiError> {
-        let is_unchanged = |now: &Settings| Proposal::find(now, self.provider) == self.logged;
+        let is_unchanged = |now: &Settings| Proposal::find(now, self.provider) == self.proposal;
         settings::commit_if(self.site, operator, edit, is_unchanged).await
     }
 
-    fn change_unlogged(&self, change: Change) -> Result<(), ApiError> {
-        let mut all = unlogged(self.site);
-        let known = all.get(&self.owner).cloned().unwrap_or_default();
-        if Proposal::find(&known, self.provider) != self.unlogged {
-            return Err(RejectKind::Conflict.into());
-        }
-        if all.len() >= LIST_ITEMS_MAX && !change.removes() {
-            return Err(RejectKind::SettingsFull.because("too many proposals: reject some").into());
-        }
-        match known.with(&[change]) {
-            changed if changed.is_empty() => all.remove(&self.owner),
-            changed => all.insert(self.owner, changed),
-        };
-        Ok(())
-    }
-
-    /// Returns whether the proposal will survive a failover.
     async fn put(
         &self,
         operator: ShortText,
         change: &AccountChange,
         now: &ProposalContext,
-    ) -> Result<bool, ApiError> {
+    ) -> Result<(), ApiError> {
         let proposal = Proposal {
             old: change.old.clone(),
             account: change.new.1.clone(),
             operator: operator.to_string(),
             until_ms: now_ms() + PROPOSAL_TTL.as_millis() as u64,
             restore: now.restore,
-            term: None,
             profile: change.profile.clone(),
             token: change.token.as_ref().map(|it| it.setting().secret.to_vec()).unwrap_or_default(),
         };
-        match self.commit(operator, self.edit(vec![self.setting(&proposal)?])).await {
-            Ok(()) => self.change_unlogged(self.removal()).map(|()| true),
-            Err(rejection) if rejection.has_reason(RejectKind::Level) => {
-                let proposal = Proposal { term: Some(now.term(self.owner)), ..proposal };
-                self.change_unlogged(self.setting(&proposal)?).map(|()| false)
-            }
-            Err(rejection) => Err(rejection),
-        }
+        let value = serde_json::to_string(&proposal).map_err(|_| RejectKind::Internal)?;
+        let setting =
+            Change::set(Kind::AccountProposal, self.provider.as_str(), &value, &proposal.token);
+        self.commit(operator, self.edit(vec![setting])).await
     }
 
     /// Removes the proposal, in one record with `edit`.
     async fn end(&self, operator: ShortText, mut edit: Edit) -> Result<(), ApiError> {
-        self.change_unlogged(self.removal())?;
-        edit.changes.extend(self.logged.is_some().then(|| self.removal()));
+        let removal = || Change::remove(Kind::AccountProposal, self.provider.as_str());
+        edit.changes.extend(self.proposal.is_some().then(removal));
         if edit.changes.is_empty() && edit.accounts.is_empty() {
             return Ok(());
         }
@@ -211,8 +150,8 @@ pub(crate) async fn propose(
     let slot = Slot::read(&site, change.owner, change.new.0).await?;
     let profile = requested_profile(&request)?;
     let token = requested_token(&site, change.owner, request).await?;
-    let author = slot.proposal().and_then(|it| it.valid_author(change.owner, &now));
-    let open = slot.proposal().filter(|_| author.is_some());
+    let author = slot.proposal.as_ref().and_then(|it| it.valid_author(&now));
+    let open = slot.proposal.as_ref().filter(|_| author.is_some());
     // Operators need not agree on the token: the provider has confirmed that it is the account's.
     let same = open.filter(|it| it.old == change.old && it.account == change.new.1);
     let same = same.filter(|it| profile.is_none() || profile == it.profile);
@@ -225,7 +164,7 @@ pub(crate) async fn propose(
         };
     }
     change.check_removal(&site).await?;
-    change.set_profile(&site, profile.or_else(|| same?.profile.clone()))?;
+    change.set_profile(profile.or_else(|| same?.profile.clone()))?;
     change.token = match (same, token.as_deref()) {
         (Some(earlier), None) => earlier.fresh_token(&site, change.owner)?,
         (_, token) => token_change(&site, change.owner, &change.new, token).await?,
@@ -235,7 +174,8 @@ pub(crate) async fn propose(
     } else if let Some(first) = first {
         slot.end(first, change.edit(operator)).await?;
     } else {
-        let mut done = pending_text(&change.describe(), slot.put(operator, &change, &now).await?);
+        slot.put(operator, &change, &now).await?;
+        let mut done = pending_text(&change.describe(), true);
         if let Some(it) = open.filter(|_| same.is_none()) {
             done += &format!(". This replaces {}'s proposal of {:?}", it.operator, it.account);
         }
@@ -253,7 +193,7 @@ pub(crate) async fn reject(
     let (owner, provider) = (owner_of(mch.as_deref(), shard)?, text("service", &provider)?);
     let slot = Slot::read(&site, owner, provider).await?;
     let current = wait(site.control.own_account(owner, provider)).await?;
-    let done = match slot.proposal() {
+    let done = match slot.proposal.as_ref() {
         Some(it) if *it.account != *account => return Err(RejectKind::ProposalDiffers.into()),
         Some(it) => format!("rejected {}'s proposal of {account:?}", it.operator),
         None if current == account => return Err(RejectKind::AlreadyApproved.into()),
@@ -268,7 +208,7 @@ pub(crate) async fn reject(
     Ok(json(&Done { done }))
 }
 
-/// Lists expired proposals only on request, because released clients assume that all are open.
+/// Lists the open proposals, and the expired ones on request.
 pub(crate) async fn of_merchant(State(site): Site, query: Query) -> ApiResult {
     let owner = Owner::Merchant(mch_id(&query.required("mch")?)?);
     let with_expired = query.flag("expired")?.unwrap_or(false);
@@ -299,8 +239,8 @@ async fn list(
 ) -> Result<Vec<AccountProposal>, ApiError> {
     let (now, mut found) = (ProposalContext::at(site).await?, Vec::new());
     let mut owners = wait(site.control.settings_with_proposals()).await?;
-    owners.extend(unlogged(site).clone());
-    owners.retain(|(owner, _)| is_wanted(*owner, now.shard(*owner)));
+    let shards = site.control.status().shards.len().max(1) as u16;
+    owners.retain(|(owner, _)| is_wanted(*owner, owner.shard(shards)));
     for (owner, settings) in owners {
         let read = |it: Setting<'_>| {
             Some((owner, ShortText::new(it.name.as_bytes())?, Proposal::read(it)?))
@@ -311,7 +251,7 @@ async fn list(
     found.truncate(limit);
     let mut all = Vec::new();
     for (owner, provider, proposal) in found {
-        let is_open = proposal.valid_author(owner, &now).is_some()
+        let is_open = proposal.valid_author(&now).is_some()
             && wait(site.control.own_account(owner, provider)).await? == *proposal.old;
         let mut effects = match is_open && all.len() < EFFECTS_MAX {
             true => effect::compute(site, owner, &(provider, proposal.account.clone())).await?,
@@ -322,14 +262,14 @@ async fn list(
         }
         all.push(AccountProposal {
             mch: owner.mch_id().map(|it| it.to_string()),
-            shard: now.shard(owner),
+            shard: owner.shard(shards),
             provider: provider.to_string(),
             old: proposal.old.into(),
             account: proposal.account.into(),
             operator: proposal.operator,
             until_ms: proposal.until_ms,
             expired: !is_open,
-            durable: proposal.term.is_none(),
+            durable: true,
             effects,
         });
     }

@@ -13,7 +13,6 @@ fn an_outdated_proposal_stays_listed_and_is_not_revived_by_an_approval() {
     for (field, value, is_open) in [
         ("until_ms", json!(1), false),
         ("restore", json!(7), false),
-        ("term", json!(7), false),
         ("old", json!("1900000110"), false),
         ("old", json!(""), true),
     ] {

@@ -13,7 +13,6 @@ pub struct AccountChanged {
     /// The result, as text.
     pub done: String,
     /// Nothing has changed yet: a second operator must send the same request.
-    #[serde(default)]
     pub pending: bool,
     /// Up to 10 other merchants that have this account.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -96,7 +95,7 @@ pub struct AccountProposal {
     /// It can only be rejected or replaced. Its deadline has passed, its author has lost access, the
     /// account has changed, or the cluster was restored.
     pub expired: bool,
-    /// Whether it survives a failover, as it does from format level 9.
+    /// Always `true`: it survives a failover.
     pub durable: bool,
     /// The effect of approving it now. Only each site's newest 50 have it, unless they have expired.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -104,10 +103,6 @@ pub struct AccountProposal {
 }
 
 impl ListEntry for AccountProposal {
-    fn shard(&self) -> u16 {
-        self.shard
-    }
-
     fn rank(&self) -> u64 {
         self.until_ms
     }

@@ -50,7 +50,7 @@ pub struct CreateCodeRequest {
     pub max_amount: Option<i64>,
     /// When it stops working, Unix milliseconds.
     pub ends_ms: Option<u64>,
-    /// Up to six tags for its payments. They need format level 9.
+    /// Up to six tags for its payments.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tags: BTreeMap<String, String>,
 }

@@ -67,13 +67,10 @@ pub struct AccountKeys {
     /// When the first certificate in use expires, Unix milliseconds.
     pub expires_ms: Option<u64>,
     /// When WeChat Pay's last platform certificate expires, if the account has no public key.
-    #[serde(default)]
     pub platform_expires_ms: Option<u64>,
     /// The provider rejects the stored keys at every channel, or their certificate has expired.
-    #[serde(default)]
     pub revoked: bool,
     /// The API v3 key did not decrypt the account's last callback.
-    #[serde(default)]
     pub undecryptable_callbacks: bool,
     /// The `errcode` with which WeChat rejects the account's AppSecret.
     #[serde(default, skip_serializing_if = "Option::is_none")]

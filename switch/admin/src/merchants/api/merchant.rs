@@ -26,7 +26,7 @@ pub struct MerchantPage {
     pub next: Option<String>,
 }
 
-/// `GET /v1/merchant`. Older versions return only the merchant's entry.
+/// `GET /v1/merchant`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct MerchantInUse {
@@ -34,16 +34,13 @@ pub struct MerchantInUse {
     #[serde(flatten)]
     pub merchant: MerchantView,
     /// The accounts that receive its payments.
-    #[serde(default)]
     pub accounts: Vec<AccountView>,
     /// The wallets whose default account it cannot use, because it has its own at another wallet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_wallets: Vec<String>,
     /// Today's usage of its daily cap, by currency.
-    #[serde(default)]
     pub today: Vec<DayUse>,
     /// When its next day begins, Unix milliseconds.
-    #[serde(default)]
     pub day_ends_ms: u64,
 }
 
@@ -76,7 +73,7 @@ pub struct AccountView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DayUse {
-    /// ISO 4217 code. Empty for a sum from format level 1, which applies to every currency.
+    /// ISO 4217 code. Empty for a stored sum that applies to every currency.
     pub currency: String,
     /// The sum of today's payments, except those that ended unpaid.
     pub used: i64,

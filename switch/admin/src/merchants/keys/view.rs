@@ -4,7 +4,6 @@ use super::{Account, snapshot, upkeep};
 use crate::api::{AccountKeys, KeysVersion};
 use crate::auth::session::now_ms;
 use crate::channel::stored::{self, Bundle, Field};
-use crate::engine::RejectKind;
 use crate::engine::keys::Slot;
 use crate::metrics::ChannelMetrics;
 use crate::metrics::provider::KeyStatus;
@@ -58,22 +57,8 @@ impl Account<'_> {
 
     /// Validates new keys, and returns what may be shown of them.
     pub(super) fn describe(&self, keys: &Bundle) -> Result<KeysVersion, ApiError> {
-        if keys.is_global() {
-            self.level().check_global_accounts()?;
-        }
-        if keys.has_service_account() {
-            self.level().check_service_accounts()?;
-        }
         let ends_s = keys.check(self.kind, self.id.as_str(), (now_ms() / 1000) as i64);
         let expires_ms = ends_s?.map(to_ms);
-        if let Some(appid) = keys.get(stored::SECRET_APPID) {
-            self.level().check_secret_pairs().map_err(|remedy| {
-                RejectKind::Level.because(format!(
-                    "the AppSecret belongs to {appid}, so list that first in appids.page; \
-                     otherwise {remedy}"
-                ))
-            })?;
-        }
         let mut details = KeysVersion { expires_ms, ..KeysVersion::default() };
         for &(name, field) in stored::fields(self.kind) {
             let Some(text) = keys.get(name) else { continue };

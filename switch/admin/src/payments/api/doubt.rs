@@ -38,10 +38,8 @@ pub struct InDoubt {
     #[serde(rename = "said", default, skip_serializing_if = "Option::is_none")]
     pub evidence: Option<LatestEvidence>,
     /// The channel's name in the log or in the site's configuration.
-    #[serde(default)]
     pub channel_name: String,
     /// Why it is unresolved.
-    #[serde(default)]
     pub why: String,
     /// `why` as a code, such as `MISMATCH` or `TIMEOUT`. Later versions may add codes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -104,7 +102,6 @@ pub struct LatestEvidence {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moved: Option<i64>,
     /// The provider's transaction ID; may be empty.
-    #[serde(default)]
     pub channel_ref: String,
 }
 

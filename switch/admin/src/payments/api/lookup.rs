@@ -127,10 +127,6 @@ impl Hit {
 }
 
 impl ListEntry for Hit {
-    fn shard(&self) -> u16 {
-        self.shard
-    }
-
     fn rank(&self) -> u64 {
         self.created_at_ms
     }

@@ -4,10 +4,9 @@
 use crate::api::{InDoubt, LatestEvidence, SilentLeader};
 use serde::{Deserialize, Serialize};
 
-/// The part of [`super::Explain`] that a site of an earlier version leaves out.
+/// The part of [`super::Explain`] that comes from the payment's state.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(default)]
 pub struct Story {
     /// State and reason in sentences.
     pub sentence: String,
@@ -27,10 +26,10 @@ pub struct Story {
     /// What its last attempt charged, minor units.
     pub moved: i64,
     /// Whether its amount is reserved and waits for a capture.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub authorised: bool,
     /// Whether it uses profit sharing.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sharing: bool,
     /// The payment link that it was made through.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -249,10 +248,8 @@ pub struct Explain {
     /// Records of the payment, in log order.
     pub records: Vec<ExplainRecord>,
     /// The payment's earliest records are no longer in the log. Its state is still complete.
-    #[serde(default)]
     pub beginning_gone: bool,
     /// Only the parts of the log around the payment's timestamps were searched for records.
-    #[serde(default)]
     pub excerpt: bool,
     /// Recent provider responses that this site received for the payment, oldest first.
     #[serde(rename = "answers", default, skip_serializing_if = "Vec::is_empty")]
@@ -301,6 +298,5 @@ pub struct ExplainRecord {
     /// Its content, as text.
     pub text: String,
     /// An explanation of the record.
-    #[serde(default)]
     pub sentence: String,
 }

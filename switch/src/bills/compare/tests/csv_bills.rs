@@ -11,7 +11,6 @@ const RRN: &str = "635104000001";
 
 struct Site {
     books: MemoryBooks,
-    level: u16,
     checks_all_rows: bool,
     rates: Vec<FeeSection>,
     zone: Option<books::Zone>,
@@ -25,10 +24,6 @@ impl Ledger for Site {
 
     fn namespace(&mut self) -> Result<Namespace, String> {
         self.books.namespace()
-    }
-
-    fn level(&mut self) -> Result<Option<u16>, String> {
-        Ok(Some(self.level))
     }
 
     fn sent_rrn(&mut self, record: &BookRecord) -> Result<Option<String>, String> {
@@ -48,7 +43,6 @@ impl Site {
     fn new(records: &[&BookRecord]) -> Self {
         Self {
             books: World::of(records, &[]).books,
-            level: 11,
             checks_all_rows: true,
             rates: Vec::new(),
             zone: None,
@@ -217,10 +211,6 @@ fn nothing_before_the_first_day_is_expected_or_counted_again() {
         Results::read(&Results::path_of(site.dir.path(), site.reconciler().scope())).unwrap();
     assert_eq!(Vec::from_iter(results.overdue(at(5 * MIDNIGHT))), [DAY.plus(1)]);
     assert_eq!(retention::delete_old(site.dir.path(), 1, at(3 * MIDNIGHT)).unwrap(), 0);
-    site.level = 10;
-    assert!(
-        matches!(site.upload(1, ""), Err(ReconcileError::Rejected(why)) if why.contains("level 11"))
-    );
 }
 
 #[test]

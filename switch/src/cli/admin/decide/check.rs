@@ -68,11 +68,6 @@ pub(super) fn units(client: &Client, request: &DecideRequest, given: i64) -> Res
 fn rejection(response: Result<Done, ClientError>) -> Result<Option<String>, Failure> {
     match response {
         Ok(_) => Ok(None),
-        Err(ClientError::Rejected { code, .. }) if code == "no_such_path" => Err(Failure::new(
-            Exit::Environment,
-            "a site runs a version before 0.2.0, which cannot check a table. Nothing is proposed \
-             or decided: upgrade every site, or decide each payment without --file",
-        )),
         Err(error @ ClientError::Rejected { .. }) => Ok(Some(error.to_string())),
         Err(error) => Err(error.into()),
     }
@@ -130,17 +125,5 @@ impl Amounts {
         let currency = self.currency.as_bytes().try_into().ok().and_then(Currency::new);
         let unit = 10_u64.pow(currency.and_then(Currency::exponent).map_or(0, u32::from));
         given != minor && given.saturating_mul(unit as i64).abs_diff(minor) < unit
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_site_without_the_check_is_reported_as_too_old() {
-        let response = crate::admin::testing::site().operator().post("/v1/decide/unknown", &());
-        let failure = rejection(response).expect_err("no line is at fault");
-        assert!(failure.message.contains("upgrade every site"), "{}", failure.message);
     }
 }

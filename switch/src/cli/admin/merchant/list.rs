@@ -2,9 +2,8 @@
 
 use crate::admin::api::{DayUse, MERCHANTS_MAX, MerchantInUse, MerchantPage};
 use crate::admin::client::Client;
-use crate::cli::admin::lists::is_earlier_version;
+use crate::cli::Failure;
 use crate::cli::admin::show::{Screen, amount, percent_encode, table};
-use crate::cli::{Exit, Failure};
 use clap::Args;
 use std::io::Write;
 
@@ -33,12 +32,7 @@ pub(super) fn run<W: Write>(
     for (name, value) in [("q", part), ("status", status), ("after", after)] {
         path.extend(value.map(|value| format!("&{name}={}", percent_encode(&value))));
     }
-    match client.get::<MerchantPage>(&path) {
-        Err(error) if is_earlier_version(&error) => {
-            Err(Failure::new(Exit::Failed, "this site's version cannot list merchants: upgrade it"))
-        }
-        page => screen.show(&page?, text),
-    }
+    screen.show(&client.get::<MerchantPage>(&path)?, text)
 }
 
 fn text(MerchantPage { merchants, total, next }: &MerchantPage) -> String {

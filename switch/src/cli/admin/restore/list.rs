@@ -15,8 +15,6 @@ use std::io::Read;
 const FILE_MIB_MAX: u64 = 256;
 /// The most problems that are reported.
 const PROBLEMS_MAX: usize = 20;
-/// The batch size for an older site, which lacks `/v1/restore/check`.
-const OLD_BATCH_MAX: usize = 100;
 
 /// The content of an import file.
 #[derive(Default)]
@@ -60,14 +58,11 @@ impl List {
 
     /// Imports nothing unless every row is valid.
     pub(super) fn import(&self, client: &Client, channel: u16) -> Result<Done, Failure> {
-        let batch_max = match self.problems(client, channel) {
-            Err(ClientError::Rejected { code, .. }) if code == "no_such_path" => OLD_BATCH_MAX,
-            Ok(problems) if !problems.is_empty() => {
-                return Err(Failure::new(Exit::Failed, report(problems)));
-            }
-            checked => checked.map(|_| IMPORT_BATCH_MAX)?,
-        };
-        for rows in self.rows.chunks(batch_max) {
+        let problems = self.problems(client, channel)?;
+        if !problems.is_empty() {
+            return Err(Failure::new(Exit::Failed, report(problems)));
+        }
+        for rows in self.rows.chunks(IMPORT_BATCH_MAX) {
             client.post::<Done>("/v1/restore/import", &self.batch(channel, rows))?;
         }
         let periods = self.periods.clone();

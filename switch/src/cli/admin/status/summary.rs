@@ -28,7 +28,7 @@ pub(in crate::cli::admin) fn text(status: &Status) -> String {
 
 /// Says whether payments work. A site that is not ready may be cut off, so it reports only itself.
 fn verdict(status: &Status) -> String {
-    let (site, mut alarms) = (status.site, status.alarms.iter().flatten());
+    let (site, mut alarms) = (status.site, status.alarms.iter());
     if !status.ready {
         format!("Site {site} is not ready for payments: {}.", status.reason)
     } else if alarms.any(|alarm| FAILING.iter().any(|it| it.row().name == alarm.name)) {
@@ -43,7 +43,7 @@ fn verdict(status: &Status) -> String {
             None => it.methods.join(", "),
         });
         format!("Some payments have no channel: {}.", Vec::from_iter(lost).join("; "))
-    } else if status.alarms.as_ref().is_some_and(Vec::is_empty) {
+    } else if status.alarms.is_empty() {
         "Payments are operational.".to_owned()
     } else {
         "Payments are operational, but check the alarms.".to_owned()

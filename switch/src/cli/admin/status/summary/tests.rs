@@ -11,7 +11,6 @@ fn healthy() -> Status {
         version: "0.6.0".into(),
         uptime_s: 99_999_999,
         ready: true,
-        alarms: Some(Vec::new()),
         sites: (1..=9).map(site).collect(),
         reach: vec![ReachStatus { site: 1, links, ..Default::default() }],
         shards: vec![ShardStatus { leader: 1, open: 99_999, ..Default::default() }; 108],
@@ -19,14 +18,13 @@ fn healthy() -> Status {
         certificates: vec![CertificateStatus::default(); 40],
         books: Some(BooksStatus { state: "current".into(), ..Default::default() }),
         risk: Some(RiskStatus { digest: "87da54c0".into(), differs_at: Vec::new() }),
-        routes: Some(RoutesStatus::default()),
         level: LevelStatus { text: "format level 10 is in force".into(), ..Default::default() },
         ..Default::default()
     }
 }
 
 fn raise(status: &mut Status, name: &str) {
-    status.alarms = Some(vec![RaisedAlarm { name: name.into(), ..Default::default() }]);
+    status.alarms = vec![RaisedAlarm { name: name.into(), ..Default::default() }];
 }
 
 fn drain(channel: &mut ChannelStatus) {
@@ -64,7 +62,6 @@ fn the_verdict_comes_first() {
             "Some payments have no channel: a (B).",
         ),
         (|it| raise(it, "SiteAway"), "Payments are operational, but check the alarms."),
-        (|it| it.alarms = None, "Payments are operational, but check the alarms."),
     ];
     for &(change, verdict) in cases {
         assert_eq!(changed(change).lines().next(), Some(verdict));
@@ -75,7 +72,6 @@ fn the_verdict_comes_first() {
 fn no_trouble_is_hidden_even_without_an_alarm() {
     let cases: &[Case] = &[
         (|it| raise(it, "DiskFull"), "RUNBOOK.md#disk-full"),
-        (|it| it.alarms = None, "Alarms are unknown"),
         (|it| it.restore.get_or_insert_default().held = true, "restore resume"),
         (|it| it.limited_merchants.push(Default::default()), "keep hitting a limit"),
         (|it| it.sites[1].state = SiteState::Unreachable, "site 2: unreachable"),
@@ -112,7 +108,7 @@ fn no_trouble_is_hidden_even_without_an_alarm() {
             |it| it.channels[3].load.as_mut().unwrap().suspended_quotas.push("a".into()),
             "a: quota suspended",
         ),
-        (|it| it.routes.as_mut().unwrap().wait_for_restart.push("log".into()), "restart needed"),
+        (|it| it.routes.wait_for_restart.push("log".into()), "restart needed"),
         (|it| it.certificates[3].rejected = "wrong CA".into(), "wrong CA"),
     ];
     for &(change, trouble) in cases {
