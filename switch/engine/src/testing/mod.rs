@@ -3,6 +3,7 @@
 #![allow(missing_docs, clippy::new_without_default)] // Reason: these are test helpers.
 
 pub mod driver;
+pub mod frozen;
 pub mod mix;
 pub mod model;
 pub mod providers;

@@ -20,7 +20,7 @@ pub struct Replicas {
 }
 
 /// Encodes the final payments that may leave memory, as history rows. All must still be in memory.
-fn evictable_rows(engine: &Engine) -> Vec<u8> {
+pub fn evictable_rows(engine: &Engine) -> Vec<u8> {
     let mut rows = Vec::new();
     for sequence in 1..engine.state.orders.committed {
         if engine.state.level.evicts() && engine.state.is_evictable(sequence) {
@@ -124,11 +124,6 @@ impl Replicas {
                 self.slicing = None;
                 // Blocks may be applied before the rows are durable.
                 self.is_complete = true;
-            } else if slice == CheckpointProgress::None {
-                // The checkpoint was abandoned, because the format level has risen meanwhile.
-                let version = u16::from_le_bytes([expected[4], expected[5]]);
-                assert!(version < leader.level().number());
-                self.slicing = None;
             } else {
                 assert_eq!(slice, CheckpointProgress::More);
             }

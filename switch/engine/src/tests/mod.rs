@@ -6,6 +6,7 @@ mod checkpoint;
 mod codec;
 mod events;
 mod eviction;
+mod frozen;
 mod happy;
 mod limits;
 mod memory;

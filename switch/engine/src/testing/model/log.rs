@@ -1,11 +1,10 @@
-//! The model's log: blocks (batches of records) commit after a delay, leaders change, and the log's
-//! format level rises as in an upgrade.
+//! The model's log: blocks (batches of records) commit after a delay, and leaders change.
 
 use super::{Event, Model, Outage};
 use crate::input::{AdminCommand, AdminInput, Input, Now};
 use crate::record::{Record, Records};
 use crate::testing::driver::short;
-use crate::{AdminResult, Engine, Level, Namespace, Outputs};
+use crate::{AdminResult, Engine, Outputs};
 
 impl Model {
     pub(super) fn propose(&mut self) {
@@ -51,16 +50,6 @@ impl Model {
         self.submit(command);
         self.commit_all();
         self.world.out.admin.pop().expect("a response").1
-    }
-
-    /// Raises the format level. Its record gets its own block, as it does in a real site.
-    pub(super) fn raise_level(&mut self) {
-        if self.world.engine.level() < Level::NEWEST {
-            self.commit_all();
-            let world = &mut self.world;
-            world.engine.raise_level(Level::NEWEST, Namespace::NONE, world.now, &mut world.out);
-            self.commit_all();
-        }
     }
 
     /// Makes a block durable, and checks the payments that it changes.

@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `shop` | requests, and checks of their responses |
 //! | `network` | the path to the providers, outages, and payers |
-//! | `log` | commits, changes of leader, and upgrades of the log's format (its level) |
+//! | `log` | commits and changes of leader |
 //! | `operators` | decisions and accounts |
 //! | `restore` | the loss of the log's end, and the search for the payments in it |
 //! | `money` | the providers' ledgers against the log |
@@ -36,7 +36,7 @@ use super::replicas::Replicas;
 use crate::config::{ChannelConfig, Contract};
 use crate::input::{Evidence, Input, OperationId};
 use crate::output::Send;
-use crate::{Engine, Level, Mutation};
+use crate::{Engine, Mutation};
 use network::Outage;
 use shop::{Call, Sale};
 use std::collections::{BTreeMap, VecDeque};
@@ -58,7 +58,6 @@ enum Event {
     AtProvider(usize, Send, Later),
     Commit,
     LeaderChange,
-    LevelRise,
     Outage(u16, Outage),
     Recovery(u16),
     LinkLost(u16),
@@ -106,7 +105,7 @@ struct Model {
 impl Model {
     fn new(seed: u64, shape: Shape, mix: Mix, mutation: Option<Mutation>) -> Self {
         let mut random = Random::new(seed);
-        let mut world = World::at_level(shape.level, shape.config(mix, &mut random), mutation);
+        let mut world = World::with_mutation(shape.config(mix, &mut random), mutation);
         operators::onboard(&mut world, shape.business);
         let follower = world.replay(world.log.len());
         let mut providers = Channels::new(2, mix);
@@ -205,7 +204,6 @@ impl Model {
         self.subscribe();
         (0..sales).for_each(|_| self.add_sale());
         self.plan_faults();
-        self.plan_within(2 * SALES_US, Event::LevelRise);
         if self.shape.failure == FailureMode::Flapping {
             let period_us = self.random.between(10 * SECOND, 40 * SECOND);
             (1..FAULTS_US / period_us)
@@ -256,7 +254,6 @@ impl Model {
                 self.commit();
             }
             Event::LeaderChange => self.change_leader(),
-            Event::LevelRise => self.raise_level(),
             Event::Outage(channel, outage) => self.begin_outage(channel, outage),
             Event::LinkLost(channel) => {
                 self.interrupt_requests();
@@ -339,7 +336,6 @@ pub fn history(seed: u64, orders: &Contract) -> (Vec<Vec<u8>>, i64) {
         business: Business::Sales,
         failure,
         escalates_early: seed % 5 == 4,
-        level: if seed % 4 == 2 { Level::FIRST } else { Level::NEWEST },
     };
     let mut model = Model::new(seed, shape, Mix::EVEN, None);
     model.world.now.wall_us = START_WALL.next_multiple_of(24 * HOUR) - 60 * SECOND;

@@ -15,7 +15,7 @@ use protocol::money::Amount;
 
 pub(super) fn onboard(world: &mut World, business: Business) {
     for command in assignments(&world.config, 0) {
-        world.command(command).expect("the level has accounts");
+        world.command(command).expect("an account");
     }
     if business == Business::Sharing {
         let edit = Edit::new(
@@ -23,7 +23,7 @@ pub(super) fn onboard(world: &mut World, business: Business) {
             Default::default(),
             vec![Change::alipay_sharing(true)],
         );
-        world.command(AdminCommand::EditSettings(edit.into())).expect("the level has the setting");
+        world.command(AdminCommand::EditSettings(edit.into())).expect("a setting");
     }
 }
 

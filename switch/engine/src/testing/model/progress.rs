@@ -12,7 +12,7 @@ use super::restore::Stage;
 use super::reversals::LastQuery;
 use crate::order::{AttemptState, CancelCause, FollowUpKind};
 use crate::testing::driver::SECOND;
-use crate::{AttemptView, Level, OrderView};
+use crate::{AttemptView, OrderView};
 use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 
@@ -67,10 +67,9 @@ impl Model {
     }
 
     /// Checks that an undisturbed sale is not MANUAL, because all its requests got responses. Runs
-    /// with a restore, or that began with an older log format (`level`), are exempt.
+    /// with a restore are exempt.
     pub(super) fn check_doubt(&self, sale: usize, view: &OrderView) {
         let is_certain = self.sales[sale].clocks.disturbed_until_us == 0
-            && self.shape.level == Level::NEWEST
             && !self.is_restored();
         // `escalates_early` makes attempts MANUAL after a minute, and a payer can take longer. The
         // refund of an orphan (a charge that succeeded after its attempt ended) is MANUAL if the

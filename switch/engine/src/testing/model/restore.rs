@@ -114,11 +114,6 @@ impl Model {
             }
         }
         self.connect();
-        // Without a window, the engine remembers replaced accounts only from format level 13
-        // (docs/operate/upgrade.md).
-        if self.shape.failure == FailureMode::BareRestore && self.mix.weight("account change") > 0 {
-            self.raise_level();
-        }
         // As the manual requires, operators first repeat the lost account assignments.
         (0..=self.account_changes).for_each(|account| self.assign_accounts(account));
         self.plan_faults();

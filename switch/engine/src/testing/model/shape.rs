@@ -1,6 +1,5 @@
 //! The shape of a run, which its seed decides: the channels, their timers, and the main failure.
 
-use crate::Level;
 use crate::config::{
     CardConfig, CardRefunds, ChannelConfig, Contract, EngineConfig, TracePeriod, TraceRange,
 };
@@ -59,8 +58,6 @@ pub struct Shape {
     pub failure: FailureMode,
     /// Whether payments in doubt become MANUAL after a minute instead of two hours.
     pub escalates_early: bool,
-    /// The version of the log's format when the run begins.
-    pub level: Level,
 }
 
 impl Shape {
@@ -92,10 +89,7 @@ impl Shape {
             }
             _ => Business::Sales,
         };
-        let is_plain = products.iter().all(Option::is_none) && business == Business::Sales;
-        let oldest = if is_plain { Level::FIRST } else { Level::PROVIDER_KEYS };
-        let level = if random.percent(25) { oldest } else { Level::NEWEST };
-        Self { products, business, failure, escalates_early: random.percent(30), level }
+        Self { products, business, failure, escalates_early: random.percent(30) }
     }
 
     /// Gives the first channel this product. An adapter's provider never breaks its contract.
@@ -103,14 +97,7 @@ impl Shape {
         let second = self.products[1].filter(|it| it.kind != product.kind);
         let failure =
             if self.failure.breaks_contract() { FailureMode::Flapping } else { self.failure };
-        let level = self.level.max(Level::PROVIDER_KEYS);
-        Self {
-            products: [Some(product), second],
-            business: Business::Sales,
-            failure,
-            level,
-            ..self
-        }
+        Self { products: [Some(product), second], business: Business::Sales, failure, ..self }
     }
 
     pub(super) fn flags(&self) -> PayFlags {
@@ -121,7 +108,7 @@ impl Shape {
         }
     }
 
-    pub(super) fn config(&self, mix: Mix, random: &mut Random) -> EngineConfig {
+    pub(crate) fn config(&self, mix: Mix, random: &mut Random) -> EngineConfig {
         let mut config = config(Vec::from_iter((1..=2).map(|id| self.channel(id, random))));
         let first = &mut config.channels[0];
         match self.business {

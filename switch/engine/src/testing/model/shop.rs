@@ -134,8 +134,7 @@ impl Model {
         self.world.signed_ms = if signs { self.world.now.wall_us / 1000 } else { 0 };
         self.sales[sale].reversal_requested |= call == Call::Reverse;
         let id = &self.sales[sale].order_id.clone();
-        let closes_for_ever =
-            matches!(call, Call::Close | Call::Reverse) && self.follower.level().records_links();
+        let closes_for_ever = matches!(call, Call::Close | Call::Reverse);
         let correlation = match call {
             Call::Pay(minor) => self.pay(sale, minor, self.sales[sale].expires_ms),
             Call::Repeat => self.pay(sale, 100, (self.world.now.wall_us + SALES_US) / 1000),

@@ -4,16 +4,16 @@
 use super::*;
 use crate::engine::{Engine, Now, Outputs};
 
-/// The equal hash also means that a release whose bookkeeper has a full engine reads the state.
 #[test]
 fn a_ledger_has_the_state_and_records_of_a_full_engine_after_every_block() {
     let (cluster, mut evicted) = (Cluster::new(1), 0);
     let config = cluster.config(1).engine(0);
-    for seed in 0..60 {
+    let old = crate::engine::testing::frozen::runs().map(|run| scene::tagged_log(&run.log));
+    for (seed, log) in (0..).zip((0..40).map(|seed| seeded_log(seed).0).chain(old)) {
         let mut full = Engine::new(config.clone());
         let (mut ledger, mut applied) = (Ledger::empty(config.clone(), &[1]), Applied::default());
         let mut seen = BTreeSet::new();
-        for (index, bytes) in (1..).zip(&seeded_log(seed).0) {
+        for (index, bytes) in (1..).zip(&log) {
             full.apply(index, 1, bytes, Now::default(), &mut Outputs::default()).unwrap();
             let block = Block { index, term: 1, previous: None, chain: [0; 32], bytes };
             ledger.apply(&block, &mut applied).unwrap();

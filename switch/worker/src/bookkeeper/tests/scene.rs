@@ -32,12 +32,15 @@ use crate::replica::{Base, HardState};
 pub(super) fn seeded_log(seed: u64) -> (Vec<Vec<u8>>, i64) {
     let (blocks, balance) = testing::history(seed, &crate::channel::wechatpay::ORDER.contract);
     assert!(blocks.len() > 6, "seed {seed} has no payments");
-    (blocks.iter().map(|block| tagged(block)).collect(), balance)
+    (tagged_log(&blocks), balance)
 }
 
 /// The log of [`history`], even if it has no payments.
 pub(crate) fn blocks(seed: u64) -> Vec<Vec<u8>> {
-    let (blocks, _) = testing::history(seed, &crate::channel::wechatpay::ORDER.contract);
+    tagged_log(&testing::history(seed, &crate::channel::wechatpay::ORDER.contract).0)
+}
+
+pub(super) fn tagged_log(blocks: &[Vec<u8>]) -> Vec<Vec<u8>> {
     blocks.iter().map(|block| tagged(block)).collect()
 }
 
