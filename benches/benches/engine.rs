@@ -30,7 +30,6 @@ fn config() -> EngineConfig {
         refunds_per_order_max: 50,
         refund_window_us: 365 * 86_400 * SECOND,
         reverse_window_us: 86_400 * SECOND,
-        tombstone_us: 605 * SECOND,
         expire_max_us: 7 * 86_400 * SECOND,
         outbox_max: 1 << 20,
         event_retry_us: 5 * SECOND,

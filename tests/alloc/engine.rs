@@ -58,7 +58,6 @@ fn config() -> EngineConfig {
         refunds_per_order_max: 50,
         refund_window_us: u64::MAX / 4,
         reverse_window_us: u64::MAX / 4,
-        tombstone_us: 605_000_000,
         expire_max_us: 7 * 86_400_000_000,
         outbox_max: 1_000,
         event_retry_us: 1_000_000,

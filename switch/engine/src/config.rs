@@ -43,9 +43,6 @@ pub struct EngineConfig {
     pub refund_window_us: u64,
     /// How long after payment a reverse is accepted, microseconds.
     pub reverse_window_us: u64,
-    /// How long a cancel that overtook its pay request blocks the order ID below format level 9, in
-    /// microseconds. It covers the time in which any site may still accept a copy of that request.
-    pub tombstone_us: u64,
     /// How far in the future `time_expire` may be, in microseconds.
     pub expire_max_us: u64,
     /// The maximum number of undelivered events. Above it the leader gives up the oldest event of

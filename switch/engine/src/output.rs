@@ -295,10 +295,6 @@ impl From<Fields> for ReplyBody {
 }
 
 impl ReplyBody {
-    /// Why a text is rejected that fits only the newer, longer encoding.
-    pub const LONG_TEXT: &str = "is too long below format level 6, where each byte that is not \
-        printable ASCII counts as three (`payswitch admin level raise`)";
-
     /// Adds what is known about the cause of a rejection, or of a refund's state.
     pub fn set_cause(&mut self, field: Option<&'static str>, detail: Option<String>) {
         self.field_at_fault = field;

@@ -139,6 +139,8 @@ pub struct Replica {
     pub(super) members: Members,
     /// Sites that can read this format level of the log.
     pub(super) readers: u64,
+    /// Whether the engine must not start leading yet.
+    pub(super) is_held: bool,
     /// Committed changes of members whose commit is not durable here yet.
     pub(super) undurable_changes: u32,
     pub(super) tickets: VecDeque<Ticket>,
@@ -265,6 +267,7 @@ impl Replica {
             config,
             members,
             readers: u64::MAX,
+            is_held: false,
             undurable_changes: 0,
             tickets: VecDeque::new(),
             probed: 0,
@@ -407,8 +410,11 @@ impl Replica {
     }
 
     pub fn may_propose(&self) -> bool {
-        self.leads()
-            && self.node.raft.lead_transferee.is_none()
+        self.leads() && self.may_append()
+    }
+
+    fn may_append(&self) -> bool {
+        self.node.raft.lead_transferee.is_none()
             // A leader that is being removed only finishes the membership change. Otherwise a
             // non-member's disk would confirm further blocks.
             && members::has(self.members.voters, self.config.site)
@@ -416,9 +422,23 @@ impl Replica {
 
     /// Proposes a block, or returns it while this replica cannot take it.
     pub fn propose(&mut self, block: Vec<u8>) -> Result<(), Vec<u8>> {
-        if !self.may_propose() {
-            return Err(block);
-        }
+        if self.may_propose() { self.append(block) } else { Err(block) }
+    }
+
+    /// Sets whether an elected replica keeps its engine from leading. Meanwhile it can only
+    /// [propose a first block](Self::propose_first), or hand the shard over.
+    pub fn set_held(&mut self, is_held: bool) {
+        self.is_held = is_held;
+    }
+
+    /// Proposes a block if only the hold keeps this replica from leading, and its whole log is
+    /// applied. Returns whether it did.
+    pub fn propose_first(&mut self, block: impl FnOnce() -> Vec<u8>) -> bool {
+        let is_due = self.is_held && self.could_lead() && self.applied() == self.last();
+        is_due && self.may_append() && self.append(block()).is_ok()
+    }
+
+    fn append(&mut self, block: Vec<u8>) -> Result<(), Vec<u8>> {
         let data = Bytes::from(block);
         let mut entry = Entry::default();
         entry.set_data(data.clone());

@@ -185,6 +185,9 @@ impl Replica {
         let candidate = self.is_candidate();
         if candidate && !self.was_candidate {
             self.counters.campaigns += 1;
+            if self.is_held {
+                self.health.forget_willing();
+            }
         }
         self.was_candidate = candidate;
     }
@@ -217,7 +220,9 @@ impl Replica {
         let stuck = self.is_leader() && (disk_wait_ticks > stall || self.stall.hangs());
         // A site that was elected but must not lead hands over without waiting for its engine.
         let is_barred = self.is_leader() && !self.may_lead(self.config.site);
-        let may_move = stuck || self.leads() || is_barred;
+        // A held one that is unfit cannot end its hold, so it looks for a willing site.
+        let gives_up = self.is_leader() && self.is_held && self.fitness == Fitness::Unfit;
+        let may_move = stuck || self.leads() || is_barred || gives_up;
         // A pending membership change delays the transfer, as it may take the target's vote.
         let awaits_members = !stuck && !is_barred && self.node.raft.has_pending_conf();
         if !may_move || awaits_members || self.node.raft.lead_transferee.is_some() {

@@ -82,7 +82,7 @@ impl Replica {
 
     pub fn has_outputs(&self) -> bool {
         let waits = !self.released.is_empty() || self.pending_base.is_some();
-        waits || self.stepped_down() || self.node.has_ready()
+        waits || self.stepped_down() || self.could_lead() && !self.is_held || self.node.has_ready()
     }
 
     /// The chain value and the block that [`Self::advance`] will hash first.
@@ -127,15 +127,21 @@ impl Replica {
         while self.node.has_ready() {
             self.take_ready(out);
         }
-        // An elected witness only hands over, so its engine never gets `Step::Lead`.
-        let applied = self.applied_term == self.node.raft.term || self.leads_early();
-        let is_ready = applied && !self.is_witness() && self.trusts_clock();
-        if self.leading_term.is_none() && self.is_leader() && is_ready {
+        if self.could_lead() && !self.is_held {
             self.leading_term = Some(self.node.raft.term);
             self.counters.elections += 1;
             self.health.forget_willing();
             out.steps.push(Step::Lead { term: self.node.raft.term });
         }
+    }
+
+    /// Whether this replica is elected, and ready to start its engine. A witness only hands over.
+    pub(super) fn could_lead(&self) -> bool {
+        self.leading_term.is_none()
+            && self.is_leader()
+            && (self.applied_term == self.node.raft.term || self.leads_early())
+            && !self.is_witness()
+            && self.trusts_clock()
     }
 
     fn stepped_down(&self) -> bool {

@@ -84,7 +84,7 @@ fn force_quorum(
     // Each shard has its own leader, so one may lag behind the others.
     let end_us = read.newest_us.values().copied().min().unwrap_or_default();
     let ids = NewIds::new(now_us(), end_us / 1000, config, replayed.engines())?;
-    let ids = ids.removing_sites(forced > 0).except(&read.occupied);
+    let ids = ids.except(&read.occupied);
     let frames = force(read.shards, &ids)?;
     print(out, format_args!("{}", ids.warning()))?;
     confirm(out, input, config, "the members were not changed")?;

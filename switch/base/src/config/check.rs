@@ -213,11 +213,6 @@ impl Validator<'_> {
         if let Some(tls) = admin.tls_listen.filter(|tls| *tls == admin.listen && tls.port() != 0) {
             self.reject("admin.tls_listen", tls, "an address other than admin.listen");
         }
-        if admin.first_staff.is_some() && config.log.first_level < 9 {
-            let allowed = "only in a new cluster, whose log.first_level is at least 9; others run \
-                           `payswitch admin staff enforce`";
-            self.reject("admin.first_staff", "present", allowed);
-        }
         if admin.admin_cert.is_some() != admin.admin_key.is_some() {
             self.reject(
                 "admin.admin_cert",
@@ -301,11 +296,6 @@ impl Validator<'_> {
             self.reject("log.batch_max_kib", log.batch_max_kib, "at most half of log.segment_mib");
         }
         self.range("log.first_level", log.first_level, 1, Level::NEWEST.number());
-        if log.namespace == Some(true)
-            && !Level::known(log.first_level).is_some_and(Level::has_namespace)
-        {
-            self.reject("log.first_level", log.first_level, "at least 9 with log.namespace");
-        }
         self.range("log.reserve_mib", log.reserve_mib, 1, 1 << 20);
         self.range("log.idle_seal_ms", log.idle_seal_ms, 1, 60_000);
         self.range("log.commit_interval_us", log.commit_interval_us, 0, 10_000);

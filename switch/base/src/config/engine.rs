@@ -14,9 +14,6 @@ pub const LEASE_WAIT_US: u64 = 500_000;
 const MS: u64 = 1_000;
 const SECOND: u64 = 1_000 * MS;
 const HOUR: u64 = 3_600_000_000;
-/// The minimum time for which an order ID that was closed before it arrived stays blocked. Clients
-/// bound their retries by it, because an unsigned payment has no timestamp to expire.
-const BLOCKED_MIN_US: u64 = 600 * SECOND;
 /// How long a payment loaded from history stays in memory. Clients often query it again soon.
 const HISTORY_CACHE_US: u64 = 10 * SECOND;
 /// The most backlogged events that all shards together send at a time.
@@ -61,10 +58,6 @@ impl Config {
             refunds_per_order_max: engine.refunds_per_order_max,
             refund_window_us: engine.refund_window_h * HOUR,
             reverse_window_us: engine.reverse_window_h * HOUR,
-            // A cancel's timestamp may be one window early and a pay's one window late. An accepted
-            // pay may also wait for its leader for as long as its gateway may wait.
-            tombstone_us: (2 * self.gateway.timestamp_window_s * SECOND).max(BLOCKED_MIN_US)
-                + engine.sync_wait_ms * MS,
             expire_max_us: engine.expire_max_h * HOUR,
             outbox_max: engine.outbox_max_per_shard as usize,
             event_retry_us: engine.event_retry_ms.unwrap_or(0) * MS,

@@ -5,6 +5,8 @@ use crate::engine::{Level, Namespace};
 /// The initial format level, and when it is raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LevelSettings {
+    /// The lowest level at which this site leads. Only tests lower it, to act as the last release.
+    pub floor: Level,
     /// The level at which a new log begins.
     pub first: Level,
     /// The namespace that a new log gets if this site is the first leader of shard 0.
@@ -15,9 +17,9 @@ pub struct LevelSettings {
 }
 
 impl Default for LevelSettings {
-    /// The settings of a log that begins at the oldest level.
+    /// The newest level, without a namespace or an automatic rise.
     fn default() -> Self {
-        Self { first: Level::FIRST, namespace: Namespace::NONE, after_us: 24 * 3_600_000_000 }
+        Self { floor: Level::FLOOR, first: Level::NEWEST, namespace: Namespace::NONE, after_us: 0 }
     }
 }
 

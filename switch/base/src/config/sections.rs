@@ -223,11 +223,11 @@ pub struct LogConfig {
     pub archive_mib: Option<u32>,
     /// The age in days at which archives are deleted. With `None`, only their size counts.
     pub archive_days: Option<u32>,
-    /// A new log begins at this format level (`payswitch admin level`), once all its sites
-    /// can read it. Nothing changes for a log that has begun.
+    /// A new log begins at this format level (`payswitch admin level`), or at the lowest one at
+    /// which a site leads. Nothing changes for a log that has begun.
     pub first_level: u16,
     /// Whether a new log gets a random namespace for its provider IDs. An existing log never
-    /// changes. `None`: it does, unless `first_level` is too low to store one.
+    /// changes. `None` means that it does.
     pub namespace: Option<bool>,
     /// Whether `serve` creates a missing log. A new log accepts used order IDs again.
     pub create: bool,

@@ -34,7 +34,6 @@ fn resolves_paths_units_and_defaults() {
     assert_eq!(config.this_site().server_name, "site-1.site.payswitch");
     let engine = config.engine(7);
     assert_eq!((engine.shard, engine.sync_wait_us), (7, 2_000_000));
-    assert_eq!(engine.tombstone_us, 602_000_000, "copies are accepted and kept for so long");
     assert_eq!(engine.channels[0].reply_timeout_us, 1_000_000);
     assert_eq!(engine.channels[0].query_plan_us[0], 200_000);
     assert_eq!(engine.default_route, [1]);
@@ -63,9 +62,14 @@ fn a_new_log_lacks_a_namespace_only_on_request() {
         let text = valid_file().replace("first_level", &format!("{keys} #"));
         parse(&text).ok().map(|config| config.levels().namespace.is_set())
     };
-    assert_eq!(["first_level = 9", "namespace = true"].map(has_namespace), [Some(true); 2]);
-    assert_eq!(["first_level = 8", "namespace = false"].map(has_namespace), [Some(false); 2]);
-    assert_eq!(has_namespace("first_level = 8\nnamespace = true"), None);
+    let keys = ["first_level = 8", "namespace = true", "namespace = false"];
+    assert_eq!(keys.map(has_namespace), [Some(true), Some(true), Some(false)]);
+}
+
+#[test]
+fn a_first_level_below_the_floor_means_the_floor() {
+    let config = parse(&valid_file().replace("first_level", "first_level = 1 #")).unwrap();
+    assert_eq!(config.levels().first, crate::engine::Level::FLOOR);
 }
 
 /// For every valid configuration, the lease ends before any site starts an election, and outlasts a
@@ -109,15 +113,6 @@ fn network_delay_does_not_count_as_queueing() {
         config.queue_delay_max_us() / 1_000
     };
     assert_eq!([waits_ms(10, 3), waits_ms(60, 3), waits_ms(60, 1)], [100, 300, 100]);
-}
-
-#[test]
-fn an_early_close_blocks_its_order_for_ten_minutes_with_any_timestamp_window() {
-    let mut config = parse(&valid_file()).unwrap();
-    for (window_s, blocked_s) in [(10, 602), (900, 1_802)] {
-        config.gateway.timestamp_window_s = window_s;
-        assert_eq!(config.engine(0).tombstone_us, blocked_s * 1_000_000);
-    }
 }
 
 #[test]
@@ -234,11 +229,6 @@ fn every_bad_value_is_named_with_what_is_allowed() {
             "admin.listen: 10.0.0.1:7402; allowed: a loopback address",
         ),
         ("admin_key =", "# admin_key =", "admin.admin_cert"),
-        (
-            "[log]\nfirst_level",
-            "first_staff = { a = 'operator', b = 'operator' }\n[log]\nfirst_level = 8 #",
-            "admin.first_staff",
-        ),
         (
             "127.0.0.1:7403\"    ",
             "127.0.0.1:7402\"    ",

@@ -17,7 +17,7 @@ impl Engine {
     /// of any record that depends on them.
     pub(crate) fn propose_channel_names(&mut self, now: Now, out: &mut Outputs) {
         self.recheck_channels();
-        if self.term.is_none() || !self.state.level.names_channels() {
+        if self.term.is_none() {
             return;
         }
         for index in 0..self.site.channels.len() {
@@ -53,7 +53,6 @@ impl Engine {
         id: u16,
         name: ShortText,
     ) -> Result<ChannelName, Rejection> {
-        self.state.level.require(2)?;
         let legal = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
         if name.as_str().splitn(2, ':').any(|part| part.is_empty() || !part.bytes().all(legal)) {
             return Err(RejectKind::Invalid.because("a channel's name: 1 to 32 of a-z, 0-9 and -"));
@@ -100,7 +99,6 @@ impl Engine {
     /// Checks that a channel may move into a named set of accounts. A restore can lose the move,
     /// and then only a card channel's terminals still show which accounts received its payments.
     fn check_move(&self, id: u16, old_suffixes: &str) -> Result<(), Rejection> {
-        self.state.level.check_account_sets()?;
         let mut channels = self.config.channels.iter();
         if !old_suffixes.is_empty() || !channels.any(|it| it.id == id && it.cards().is_some()) {
             return Err(RejectKind::Invalid.because(
@@ -147,7 +145,6 @@ impl Engine {
         change: &ChannelMaintenance,
         now_ms: u64,
     ) -> Result<(), Rejection> {
-        self.state.level.require(11)?;
         let ChannelMaintenance { channel, scheduled, ref periods, .. } = *change;
         if scheduled && !self.is_configured(channel) {
             return Err(RejectKind::NoChannel.because(format!("there is no channel {channel}")));
@@ -173,7 +170,6 @@ impl Engine {
     /// Validates a drain or undrain. One that changes nothing is recorded too: its opposite may be
     /// proposed and not yet applied.
     pub(super) fn check_channel_drain(&self, drain: &ChannelDrain) -> Result<(), Rejection> {
-        self.state.level.require(6)?;
         let ChannelDrain { channel, drained, .. } = *drain;
         let is_held = self.state.drains.by(RECOVERY).any(|held| held == channel);
         if !drained && is_held && self.state.restore.is_open(channel) {

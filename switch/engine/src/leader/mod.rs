@@ -107,11 +107,6 @@ pub(super) struct Leader {
     pub(super) abandoned: Abandoned,
     /// The trace numbers (STANs) that card requests have taken, proposals included.
     pub(super) traces: Traces,
-    /// The payments that have recently taken a trace number, oldest first.
-    pub(super) at_acquirer: VecDeque<u64>,
-    /// Whether new card requests are stopped for a handover to a site of an earlier version, which
-    /// accepts no forwarded responses.
-    pub(super) winds_down: bool,
     /// Whether the leader lacks its lease, and so can send nothing to providers.
     lacks_lease: bool,
 }
@@ -213,9 +208,6 @@ impl Engine {
         if self.term.is_none() || is_stale && !self.mutated(Mutation::StaleForwardExecutes) {
             return Err(Code::NotLeader.into());
         }
-        if origin.checkout.is_some() && !self.state.level.has_checkout() {
-            return Err(Code::NoRoute.into());
-        }
         self.state.merchants.find(&origin.mch_id).ok_or(Code::UnknownMerchant.into())
     }
 
@@ -238,9 +230,9 @@ impl Engine {
     /// Proposes a higher format level. Its record must be alone in its log block, and nothing else
     /// may be proposed until it is applied: what was decided by the rules of one level is never
     /// applied by those of another.
-    pub fn raise_level(&mut self, level: Level, namespace: Namespace, now: Now, out: &mut Outputs) {
+    pub fn raise_level(&mut self, level: Level, now: Now, out: &mut Outputs) {
         debug_assert!(out.block.is_empty(), "a new level is alone in its block");
-        self.propose(now, &Record::Level(level.number(), namespace), out);
+        self.propose(now, &Record::Level(level.number(), Namespace::NONE), out);
     }
 
     /// When [`crate::Input::Tick`] is wanted next, monotonic microseconds.

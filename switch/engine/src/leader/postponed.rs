@@ -46,7 +46,7 @@ impl Engine {
                 || self.leader.abandoned.is_ending(sequence)
                 || refunds.any(|(_, refund)| refund.live.ending)
         };
-        self.state.level.evicts() && may_end() && !self.mutated(Mutation::RefundsDoNotWait)
+        may_end() && !self.mutated(Mutation::RefundsDoNotWait)
     }
 
     /// Whether a rejection may depend on a refund or reversal that is not committed yet.

@@ -419,10 +419,7 @@ impl Engine {
             outbox: self.state.outbox.len() as u64,
             outbox_since_ms: self.state.outbox.oldest_ms().unwrap_or_default(),
             events_unsubscribed: self.events_unsubscribed(),
-            events_given_up: match self.state.level.lists_given_up_events() {
-                true => self.state.outbox.given_up_count as u64,
-                false => self.state.outbox.given_up_total,
-            },
+            events_given_up: self.state.outbox.given_up_count as u64,
             refunds: u64::from(self.state.orders.follow_ups.used()),
             ignored_records: self.state.counters.ignored_records,
             unmatched: self.site.unmatched,

@@ -174,9 +174,8 @@ impl Engine {
 
     /// Compares the configuration with the log again.
     pub(crate) fn recheck_channels(&mut self) {
-        let named = self.state.level.names_channels();
         for at in 0..self.site.channels.len() {
-            let fits = !named || self.name_mismatch(&self.config.channels[at]).is_none();
+            let fits = self.name_mismatch(&self.config.channels[at]).is_none();
             self.site.channels[at].name_ok = fits;
         }
     }

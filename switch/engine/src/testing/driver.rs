@@ -75,7 +75,6 @@ pub fn config(channels: Vec<ChannelConfig>) -> EngineConfig {
         refunds_per_order_max: 5,
         refund_window_us: 365 * 86_400 * SECOND,
         reverse_window_us: 86_400 * SECOND,
-        tombstone_us: 610 * SECOND,
         expire_max_us: 7 * 86_400 * SECOND,
         outbox_max: 1000,
         event_retry_us: 2 * SECOND,

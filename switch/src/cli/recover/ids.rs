@@ -26,8 +26,6 @@ pub(crate) struct NewIds {
     /// Each shard's tombstones that await their markers.
     tombstones: Vec<Vec<TombstonePut>>,
     held: Vec<ChannelConfig>,
-    /// Below level 11: the channels whose hold replaces an operator's drain.
-    replaced_drains: Vec<u16>,
     /// The number of channels, each of which gets a restore window.
     windows: u16,
     /// The channels whose window is finished as it opens.
@@ -35,7 +33,6 @@ pub(crate) struct NewIds {
     /// Shard 0's namespace, which another shard may not have copied yet.
     namespace: Namespace,
     new_cluster: Option<NewCluster>,
-    removes_sites: bool,
 }
 
 /// What else changes when a backup becomes a new cluster.
@@ -84,17 +81,11 @@ impl NewIds {
         }
         let mut held = config.engine(0).channels;
         held.retain(|channel| channel.rules.held_after_restore);
-        let older = engines.clone().next().filter(|engine| !engine.level().separates_drains());
-        let replaced_drains = held.iter().map(|it| it.id).filter(|id| {
-            let drain = older.and_then(|engine| engine.drains().of(*id));
-            drain.is_some_and(|drain| drain.operator.as_str() != RECOVERY)
-        });
         let simulated = config.channels.iter().filter(|channel| channel.simulated);
         Ok(Self {
             at_us,
             lost_from_ms,
             first,
-            replaced_drains: replaced_drains.collect(),
             windows: config.channels.len() as u16,
             simulated: simulated.map(|channel| channel.id).collect(),
             namespace: engines.clone().next().map_or(Namespace::NONE, Engine::namespace),
@@ -105,14 +96,7 @@ impl NewIds {
             levels: engines.map(|engine| engine.level()).collect(),
             held,
             new_cluster: None,
-            removes_sites: false,
         })
-    }
-
-    /// Whether a forced removal follows these blocks, which the log must remember.
-    #[must_use]
-    pub(super) fn removing_sites(self, removes_sites: bool) -> Self {
-        Self { removes_sites, ..self }
     }
 
     /// Omits the tombstones of these order IDs. The engines have not applied the log's last blocks,
@@ -139,16 +123,11 @@ impl NewIds {
         Ok(Self { new_cluster: Some(NewCluster { channels, drained_sites }), ..ids })
     }
 
-    /// The level that the records need.
-    fn level(&self) -> Level {
-        if self.removes_sites { Level::FORCED_REMOVALS } else { Level::RESTORE_WINDOWS }
-    }
-
     /// Lines for the operator about the format level, lost revocations and held channels.
     pub(crate) fn warning(&self) -> String {
         let mut text = String::new();
-        if self.levels.iter().any(|level| *level < self.level()) {
-            let level = self.level().number();
+        if self.levels.iter().any(|level| *level < Level::FLOOR) {
+            let level = Level::FLOOR.number();
             text += &format!(
                 "The format level rises to {level}: earlier versions cannot read the log.\n"
             );
@@ -164,9 +143,6 @@ impl NewIds {
                 "channel {id} ({name}) is held: retries of lost payments and refunds would \
                  move money twice.\n"
             );
-            if self.replaced_drains.contains(id) {
-                text += "  It was drained before. Drain it again after `restore finish`.\n";
-            }
         }
         text + "Repeat every lost assignment of an account, even a temporary one: retries are only\n\
             checked against the accounts that the log knows.\n\
@@ -190,8 +166,8 @@ impl NewIds {
 
     /// Returns a shard's blocks. A format level record must be alone in its block.
     pub(crate) fn blocks(&self, shard: u16) -> impl Iterator<Item = Bytes> {
-        let rises = self.levels[usize::from(shard)] < self.level();
-        let level = rises.then_some(Record::Level(self.level().number(), self.namespace));
+        let rises = self.levels[usize::from(shard)] < Level::FLOOR;
+        let level = rises.then_some(Record::Level(Level::FLOOR.number(), self.namespace));
         // The holds precede the new IDs, which show other shards that shard 0 has the holds.
         let held = self.held.iter().filter(move |_| shard == 0);
         let holds = held.flat_map(|it| ChannelDrain::hold(it.id)).map(Record::ChannelDrain);

@@ -157,11 +157,6 @@ fn needs_disk_space(item: &Item) -> Option<Waiter> {
 /// Passes an item to its engine. Requests go only to a leader, and queries wait until its
 /// leadership is confirmed.
 fn route(shard: &mut Shard, item: &Item, arena: &[u8], alone: bool, now: Now) {
-    if let Item::Input(Input::Admin(admin)) = item
-        && shard.awaits_first_level()
-    {
-        return shard.defer_command(admin.clone());
-    }
     match item.waiter() {
         Some(waiter) if !shard.replica.leads() => return shard.reject(waiter),
         _ if alone || shard.engine.mutated(Mutation::ReadWithoutBarrier) => {}

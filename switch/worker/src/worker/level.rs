@@ -1,6 +1,6 @@
 //! Tracks which format levels every site can read, and decides when the shards' level rises
 //! (docs/internals/log.md#format-levels). A format level is the version of the log's records.
-//! `raise_level` makes the change in a shard.
+//! `raise` makes the change in a shard, and `floor` raises one that is too old to be led.
 //!
 //! Every site announces the highest level that it can read, and all sites draw the same conclusion
 //! from the announcements. The leader of shard 0 decides. The other shards follow the level that
@@ -14,7 +14,6 @@ use storage::disk::Disk;
 use tracing::info;
 
 use super::Worker;
-use super::raise::{FirstLevel, LevelChange};
 use super::shard::Shard;
 use super::snapshot::Capabilities;
 use crate::config::LevelSettings;
@@ -35,24 +34,44 @@ const CHECK_EVERY_US: u64 = 50_000;
 pub struct LevelReport {
     /// The level of shard 0, which the others follow.
     pub in_force: Level,
+    /// The lowest level at which this site leads.
+    pub floor: Level,
     /// The highest level that every member can read.
     pub possible: Level,
     /// Seconds until the level rises automatically.
     pub rises_in_s: Option<u64>,
-    /// Members that have not recently announced that they can read the newest level.
+    /// Members that have not recently announced that they can read the newest level. Below the
+    /// floor, only connected ones count.
     pub held_up_by: Vec<u16>,
 }
 
 impl Default for LevelReport {
     fn default() -> Self {
         let (in_force, possible) = (Level::FIRST, Level::FIRST);
-        Self { in_force, possible, rises_in_s: None, held_up_by: Vec::new() }
+        Self { in_force, floor: Level::FLOOR, possible, rises_in_s: None, held_up_by: Vec::new() }
     }
 }
 
 impl fmt::Display for LevelReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "format level {} is in force", self.in_force.number())?;
+        let list: Vec<_> = self.held_up_by.iter().map(ToString::to_string).collect();
+        let list = list.join(" and site ");
+        if self.in_force < self.floor {
+            write!(f, "; this site leads no shard below level {}", self.floor.number())?;
+            return match list.is_empty() {
+                true => write!(
+                    f,
+                    ", which takes effect when an upgraded site is elected for shard 0, or with \
+                     `payswitch admin level raise`"
+                ),
+                false => write!(
+                    f,
+                    ", which waits for site {list}: it runs a version that cannot read that \
+                     level, so upgrade it or stop it"
+                ),
+            };
+        }
         if self.possible > self.in_force {
             write!(f, "; all sites can read level {}, which takes effect", self.possible.number())?;
             if let Some(left_s) = self.rises_in_s {
@@ -61,16 +80,14 @@ impl fmt::Display for LevelReport {
             }
             write!(f, " with `payswitch admin level raise`")?;
         }
-        if self.held_up_by.is_empty() {
+        if list.is_empty() {
             return Ok(());
         }
-        let list: Vec<_> = self.held_up_by.iter().map(ToString::to_string).collect();
         write!(
             f,
-            "; level {} waits for site {}, which has not recently confirmed support for it: it is \
+            "; level {} waits for site {list}, which has not recently confirmed support for it: it is \
              down, or runs an earlier version",
-            Level::NEWEST.number(),
-            list.join(" and site ")
+            Level::NEWEST.number()
         )
     }
 }
@@ -115,11 +132,6 @@ impl Levels {
         self.peers.resize_with(sites.into(), Peer::default);
     }
 
-    /// The level at which a new log begins.
-    pub(super) fn first(&self) -> Level {
-        self.settings.first
-    }
-
     pub(super) fn report(&self) -> &LevelReport {
         &self.report
     }
@@ -155,13 +167,17 @@ impl Levels {
 
     /// Returns the sites that can read a level, one bit per site ID.
     pub(super) fn readers(&self, level: Level, now: Now) -> u64 {
-        if level == Level::FIRST {
-            return u64::MAX;
-        }
         let sites = 1..=u64::from(self.cluster_view.sites());
         let reads =
             |site: &u64| self.readable_level(*site, now).is_some_and(|reads| reads >= level);
         sites.filter(reads).fold(0, |set, site| set | 1 << site)
+    }
+
+    /// Returns the members that are connected, and have not announced that they can read a level.
+    pub(super) fn connected_below(&self, level: Level, shards: &[Shard], now: Now) -> u64 {
+        let is_up = |site: &u8| self.cluster_view.route(*site).is_some_and(PeerRoute::is_up);
+        let connected = self.cluster_view.others().filter(is_up).fold(0, |all, it| all | 1 << it);
+        members(shards) & connected & !self.readers(level, now)
     }
 
     /// Announces this site's readable level, and evaluates the other sites' announcements.
@@ -170,25 +186,28 @@ impl Levels {
             return;
         }
         self.check_due_us = now.mono_us + CHECK_EVERY_US;
-        self.announce(now);
         let Some(first) = shards.first() else { return };
         let in_force = first.engine.level();
-        // A membership change reaches the shards one by one.
-        let members = shards.iter().fold(0, |all, shard| all | shard.replica.members().all());
-        let levels: Vec<_> =
-            sites(members).map(|site| (site, self.readable_level(site, now))).collect();
-        let possible = levels.iter().map(|(_, reads)| reads.unwrap_or(Level::FIRST)).min();
+        // No shard may have a leader until the responses arrive, so a lost one must not cost long.
+        let is_urgent = shards.iter().any(|it| it.engine.level() < self.settings.floor);
+        self.announce(if is_urgent { REPLY_AFTER_US } else { ANNOUNCE_EVERY_US }, now);
+        let reads = |site| self.readable_level(site, now).unwrap_or(Level::FIRST);
+        let possible = sites(members(shards)).map(reads).min();
         let possible = possible.unwrap_or(in_force).max(in_force);
         if possible == in_force {
             self.since = None;
         } else if self.since.is_none_or(|(level, _)| level != possible) {
             self.since = Some((possible, now.mono_us));
         }
-        let late = levels.iter().filter(|(_, reads)| *reads < Some(Level::NEWEST));
-        let late = late.filter(|_| in_force < Level::NEWEST);
-        let held_up_by = late.map(|(site, _)| *site as u16).collect();
+        let floor = self.settings.floor;
+        let late = match in_force {
+            Level::NEWEST => 0,
+            _ if in_force < floor => self.connected_below(floor, shards, now),
+            _ => members(shards) & !self.readers(Level::NEWEST, now),
+        };
+        let held_up_by = sites(late).map(|site| site as u16).collect();
         let rises_in_s = self.rises_at().map(|at| at.saturating_sub(now.mono_us) / 1_000_000);
-        self.report = LevelReport { in_force, possible, rises_in_s, held_up_by };
+        self.report = LevelReport { in_force, floor, possible, rises_in_s, held_up_by };
     }
 
     /// When the level rises automatically.
@@ -197,14 +216,14 @@ impl Levels {
         (self.settings.after_us > 0).then(|| since_us.saturating_add(self.settings.after_us))
     }
 
-    fn announce(&mut self, now: Now) {
+    fn announce(&mut self, every_us: u64, now: Now) {
         for site in self.cluster_view.others() {
             let Some(route) = self.cluster_view.route(site).filter(|route| route.is_up()) else {
                 continue;
             };
             let Some(peer) = self.peers.get_mut(usize::from(site) - 1) else { continue };
             let losses = route.losses();
-            let again = |(at_us, lost)| now.mono_us >= at_us + ANNOUNCE_EVERY_US || lost != losses;
+            let again = |(at_us, lost)| now.mono_us >= at_us + every_us || lost != losses;
             let own = Capabilities { level: Level::NEWEST.number(), wall_ms: now.wall_us / 1_000 };
             // Any time spent in a queue would look like a clock offset.
             if peer.sent.is_none_or(again) && route.offer(Urgency::Urgent, own.packet()) {
@@ -213,32 +232,12 @@ impl Levels {
         }
     }
 
-    /// The target level of a shard whose log is not empty.
+    /// The target level of a shard.
     fn target(&self, at: usize, now: Now) -> Level {
         let LevelReport { in_force, possible, .. } = self.report;
         let is_due =
             !self.tickets.is_empty() || self.rises_at().is_some_and(|at| at <= now.mono_us);
         if at == 0 && is_due { possible } else { in_force }
-    }
-
-    /// Returns the first level and the namespace that a leader must record before it accepts any
-    /// command, or `None` if the log has no namespace or the shard already has it.
-    fn due_namespace(&self, shards: &[Shard], at: usize) -> Option<FirstLevel> {
-        if !(shards[at].engine.accepts_namespace() && shards[at].replica.leads()) {
-            return None;
-        }
-        let mut engines = shards.iter().map(|shard| &shard.engine);
-        if let Some(other) = engines.clone().find(|it| it.namespace().is_set()) {
-            return Some(FirstLevel::Known(other.level(), other.namespace()));
-        }
-        // All shards must be blank: a blank shard 0 does not prove that the log is new.
-        let LevelSettings { first, namespace, .. } = self.settings;
-        (namespace.is_set() && engines.all(|it| it.is_blank() && it.level() == Level::FIRST))
-            .then_some(if at == 0 {
-                FirstLevel::Known(first, namespace)
-            } else {
-                FirstLevel::Pending
-            })
     }
 
     /// Queues an operator's request for the next level.
@@ -278,6 +277,11 @@ impl Levels {
     }
 }
 
+/// The members of any shard, because a membership change reaches the shards one by one.
+fn members(shards: &[Shard]) -> u64 {
+    shards.iter().fold(0, |all, shard| all | shard.replica.members().all())
+}
+
 impl<D: Disk> Worker<D> {
     /// Handles an operator's request for the next level.
     pub(super) fn request_level(&mut self, ticket: u64, operator: ShortText) {
@@ -289,38 +293,14 @@ impl<D: Disk> Worker<D> {
     /// Advances the level changes. Returns whether a level is rising: the engines must then get no
     /// input that could make them propose.
     pub(super) fn raise_levels(&mut self, now: Now) -> bool {
-        // The other shards copy shard 0's channel names, so shard 0 must go first.
-        let has_names = self.channel_names.iter().len() > 0;
         let Self { shards, levels, .. } = self;
         if !levels.tickets.is_empty() {
             shards.first_mut().into_iter().for_each(|first| levels.respond(first));
         }
         levels.update(shards, now);
         let mut rising = false;
-        for at in 0..shards.len() {
-            let due = levels.due_namespace(shards, at);
-            // A shard without merchants looks new, also in a log that began long ago.
-            let is_old = |it: &Shard| !it.engine.is_blank() && it.engine.level() < levels.first();
-            if due.is_none() && shards[at].awaits_first_level() && shards.iter().any(is_old) {
-                shards[at].level_change = LevelChange::NONE;
-            }
-            let shard = &mut shards[at];
-            let begins = shard.awaits_first_level().then(|| {
-                let members = shard.replica.members().all();
-                members & !levels.readers(levels.first(), now) == 0
-            });
-            if let Some(due) = due {
-                let is_ready = if at == 0 { begins == Some(true) } else { has_names };
-                rising |= shard.begin_namespace(due, is_ready, now);
-                continue;
-            }
-            let wanted = match begins {
-                _ if at > 0 && !has_names => shard.engine.level(),
-                Some(true) => levels.first(),
-                Some(false) => shard.engine.level(),
-                None => levels.target(at, now),
-            };
-            rising |= shard.raise_level(wanted, now);
+        for (at, shard) in shards.iter_mut().enumerate() {
+            rising |= shard.raise_level(levels.target(at, now), now);
         }
         rising
     }

@@ -26,6 +26,7 @@
 //! | `lease` | a leader without a lease |
 //! | `probes` | round trips, priorities, slow and flapping sites, wrong clocks |
 //! | `level`, `raise` | when the format level rises, and how a shard raises it |
+//! | `floor` | raises an old or empty log before its shard gets a leader |
 //! | `reach` | which sites reach each other, and which channels; their disks and lags |
 //! | `membership` | removed sites, and whether this one is cut off |
 //! | `writer` | frames for the log, in order and paced |
@@ -60,6 +61,7 @@ mod checkpoint;
 mod common_tick;
 mod feed;
 mod fixed;
+mod floor;
 mod handover;
 mod jobs;
 mod lease;
@@ -343,6 +345,8 @@ pub struct Worker<D: Disk = FileDisk> {
     levels: Levels,
     backup_ages: backup_ages::Reporter,
     reach: Reachability,
+    /// Whether a shard may still be below the lowest format level at which this site leads.
+    is_below_floor: bool,
     /// Whether a format level is being raised, during which the engines get no input.
     is_raising_level: bool,
     shared: Arc<Shared>,
@@ -429,7 +433,10 @@ impl<D: Disk> Worker<D> {
         membership::publish_removals(&shards, &shared.cluster_view);
         let keys = shards.first().map(|it| it.engine.stored_keys().clone()).unwrap_or_default();
         shared.metrics.stored_keys.send_replace(keys.clone());
-        shards.iter_mut().for_each(|shard| shard.replica.set_clocks(0, settings.is_alone()));
+        for shard in &mut shards {
+            shard.replica.set_clocks(0, settings.is_alone());
+            shard.replica.set_held(shard.engine.level() < settings.levels.floor);
+        }
         Self {
             shards,
             log,
@@ -460,6 +467,7 @@ impl<D: Disk> Worker<D> {
                 shared.cluster_view.sites(),
                 settings.witnesses.contains(&settings.site),
             ),
+            is_below_floor: true,
             is_raising_level: false,
             out: shared.exchange.out_batch(),
             shared,
@@ -532,6 +540,7 @@ impl<D: Disk> Worker<D> {
             snapshots.run(&mut self.shards, checkpoints, self.log.space(), now)?;
         }
         self.advance(now)?;
+        let nears_floor = self.raise_to_floor(now);
         self.is_raising_level = self.raise_levels(now);
         if !self.is_raising_level {
             self.share_channel_names(now);
@@ -572,7 +581,7 @@ impl<D: Disk> Worker<D> {
         self.refresh_report(now);
         // While all shards are stable, a packet or a write rarely leaves work for a second turn.
         let is_done = || self.ticks.is_quiet() && !self.shards.iter().any(Shard::has_outputs);
-        Ok(batches > 0 || more_to_evict || (packets > 0 || written) && !is_done())
+        Ok(batches > 0 || more_to_evict || nears_floor || (packets > 0 || written) && !is_done())
     }
 
     /// Decides what may wait until the next heartbeat or tick.
@@ -798,7 +807,6 @@ impl<D: Disk> Worker<D> {
                 // The new leader is published before its merchants reach the network thread. This
                 // entry follows them in the output batch, and signals that all have arrived.
                 self.out.newly_led.push((id, term));
-                shard.await_first_level(self.levels.first(), now);
             }
             if changed && !self.alone {
                 self.ticks.set_quiet(false);

@@ -1,4 +1,4 @@
-//! Raises one shard's format level, the version of its log's records (`level` decides when).
+//! Raises the format level of a shard that has a leader (`level` decides when).
 //!
 //! A record decided under one level must not be applied under another. So the shard first commits
 //! and applies all its proposals, and then proposes the level record on its own. Meanwhile the
@@ -8,11 +8,8 @@
 use tracing::info;
 
 use super::shard::Shard;
-use crate::engine::input::AdminInput;
-use crate::engine::{Input, Level, Namespace, Now};
+use crate::engine::{Level, Now};
 
-/// How long a new log waits for all its sites to announce their format levels.
-const FIRST_LEVEL_WAIT_US: u64 = 10_000_000;
 /// The time limit for applying the open proposals while requests wait. Distant sites get half an
 /// election timeout, which is four round trips.
 const DRAIN_MAX_US: u64 = 100_000;
@@ -22,8 +19,6 @@ const RETRY_DELAY_US: u64 = 1_000_000;
 pub(super) enum LevelChange {
     /// No change is in progress, and none starts before `until_us`.
     Idle { until_us: u64 },
-    /// The log is empty. Commands wait until its first level is known.
-    NewLog { until_us: u64 },
     /// The shard waits until its proposals are applied.
     Draining { until_us: u64 },
     /// The level record is proposed.
@@ -38,28 +33,7 @@ impl LevelChange {
     }
 }
 
-/// The first level record of a shard, in a log that has a *namespace*: the deployment's mask for
-/// the IDs that it sends to providers.
-#[derive(Clone, Copy)]
-pub(super) enum FirstLevel {
-    Known(Level, Namespace),
-    /// Shard 0 has not committed the namespace yet.
-    Pending,
-}
-
 impl Shard {
-    /// Called when the shard becomes leader. An empty log starts at level `first`, if possible.
-    pub(super) fn await_first_level(&mut self, first: Level, now: Now) {
-        if self.engine.is_blank() && self.engine.level() < first {
-            self.level_change = LevelChange::NewLog { until_us: now.mono_us + FIRST_LEVEL_WAIT_US };
-        }
-    }
-
-    /// Whether the log's first level is still undecided.
-    pub(super) fn awaits_first_level(&self) -> bool {
-        matches!(self.level_change, LevelChange::NewLog { .. })
-    }
-
     /// Whether the engine must get no input that could make it propose.
     pub(super) fn is_changing_level(&self) -> bool {
         matches!(self.level_change, LevelChange::Draining { .. } | LevelChange::Proposed { .. })
@@ -71,11 +45,6 @@ impl Shard {
         matches!(self.level_change, LevelChange::Proposed { to } if self.engine.level() < to)
     }
 
-    /// Defers an admin command until the log's first level is known.
-    pub(super) fn defer_command(&mut self, admin: AdminInput) {
-        self.deferred.push(admin);
-    }
-
     /// Takes the next step towards the level `wanted`. Returns whether a change is in progress.
     pub(super) fn raise_level(&mut self, wanted: Level, now: Now) -> bool {
         self.level_change = match self.replica.leads() {
@@ -85,41 +54,8 @@ impl Shard {
         if let LevelChange::Draining { .. } = self.level_change
             && self.is_drained()
         {
-            self.engine.raise_level(wanted, Namespace::NONE, now, &mut self.out);
+            self.engine.raise_level(wanted, now, &mut self.out);
             self.level_change = LevelChange::Proposed { to: wanted };
-        }
-        if let LevelChange::Idle { .. } = self.level_change {
-            for admin in std::mem::take(&mut self.deferred) {
-                let handled = self.engine.handle(Input::Admin(admin), now, &mut self.out);
-                debug_assert!(handled.is_ok(), "only a committed block can fail to apply");
-            }
-        }
-        self.is_changing_level()
-    }
-
-    /// Like [`Self::raise_level`], for a leader that lacks its log's namespace. Commands wait
-    /// without a time limit, because no namespace can be set once a merchant exists. The time limit
-    /// only ends the wait for `is_ready`.
-    pub(super) fn begin_namespace(&mut self, first: FirstLevel, is_ready: bool, now: Now) -> bool {
-        if let LevelChange::Proposed { to } = self.level_change {
-            self.level_change = self.next_level_state(to, now);
-        }
-        let until_us = match self.level_change {
-            LevelChange::Proposed { .. } => return true,
-            LevelChange::NewLog { until_us } => until_us,
-            LevelChange::Idle { .. } | LevelChange::Draining { .. } => {
-                now.mono_us + FIRST_LEVEL_WAIT_US
-            }
-        };
-        self.level_change = LevelChange::NewLog { until_us };
-        if let FirstLevel::Known(level, namespace) = first
-            && (is_ready || now.mono_us >= until_us)
-            && self.replica.may_propose()
-            && !self.is_paused()
-            && self.is_drained()
-        {
-            self.engine.raise_level(level, namespace, now, &mut self.out);
-            self.level_change = LevelChange::Proposed { to: level };
         }
         self.is_changing_level()
     }
@@ -131,8 +67,6 @@ impl Shard {
         let is_wanted = wanted > level && may_propose && !self.is_paused();
         match self.level_change {
             LevelChange::Idle { until_us } if is_wanted && now.mono_us >= until_us => draining,
-            LevelChange::NewLog { .. } if is_wanted => draining,
-            LevelChange::NewLog { until_us } if now.mono_us >= until_us => LevelChange::NONE,
             LevelChange::Draining { until_us } if !is_wanted || now.mono_us >= until_us => {
                 LevelChange::retry_later(now)
             }

@@ -18,7 +18,7 @@ use super::raise::LevelChange;
 use super::reach::NewestBlock;
 use super::rows::Gap;
 use crate::engine::capacity::Capacity;
-use crate::engine::input::{AdminInput, Waiter};
+use crate::engine::input::Waiter;
 use crate::engine::mutation::Mutation;
 use crate::engine::output::{Outputs, Reply};
 use crate::engine::{Engine, Input, Now};
@@ -58,8 +58,8 @@ pub(super) struct Shard {
     /// Whether this site's clock is behind another site's watermark, the time before which no more
     /// records may appear. As leader, it would stamp records before that time.
     pub(super) is_clock_behind: bool,
-    /// Admin commands that wait until the log's first format level is known.
-    pub(super) deferred: Vec<AdminInput>,
+    /// Whether the shard is below the lowest level at which this site leads, and cannot be raised.
+    pub(super) cannot_raise: bool,
     /// Applied blocks that wait for their delivery to the bookkeeper, if there is one.
     pub(super) for_books: Option<Blocks>,
     pub(super) lapse: LeaseLapse,
@@ -106,7 +106,7 @@ impl Shard {
             level_change: LevelChange::NONE,
             handover: Handover::default(),
             is_clock_behind: false,
-            deferred: Vec::new(),
+            cannot_raise: false,
             for_books: None,
             lapse: LeaseLapse::default(),
             #[cfg(test)]
@@ -147,7 +147,7 @@ impl Shard {
         let serves = is_health_known || self.engine.has_all_keys() && !self.engine.lacks_host(now);
         self.replica.set_fitness(match self.engine.channels_match() && serves {
             _ if bad_disk || self.lapse.is_unfit() || cannot_evict && held >= max => Fitness::Unfit,
-            _ if self.replica.has_wrong_clock() => Fitness::Unfit,
+            _ if self.replica.has_wrong_clock() || self.cannot_raise => Fitness::Unfit,
             false => Fitness::Partial,
             true if self.is_clock_behind => Fitness::Partial,
             true => Fitness::Full,

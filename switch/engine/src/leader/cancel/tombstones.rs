@@ -5,7 +5,7 @@
 //!
 //! A *tombstone* closes an ID for a limited time, without occupying it. It stands in for the marker
 //! while an offer that a restore has lost may be paid, because that payment needs the ID for its
-//! refund. Format levels below 9 have only tombstones.
+//! refund. Old logs have tombstones that never get a marker.
 
 use crate::input::{Now, OrderInput, Origin, PayInput, Waiter};
 use crate::leader::checkout::links::Requester;
@@ -13,7 +13,7 @@ use crate::leader::{CANNOT_WAIT, Rejected};
 use crate::output::{Fields, Outputs, Reply};
 use crate::record::{Record, TombstonePut};
 use crate::state::tombstones::{Digest, Tombstones};
-use crate::{Engine, LINK_LIFE_MAX_MS, Mutation};
+use crate::{Engine, Mutation};
 use protocol::channel::order_digest;
 use protocol::code::{Code, OrderState, Reason};
 use protocol::id::{OutTradeNo, ShortText};
@@ -27,10 +27,10 @@ const PER_MERCHANT_MAX: u32 = 16_384;
 /// The lowest rate limit on closing unused IDs. A merchant whose limits are 0 may still have a pay request
 /// in transit, and must be able to cancel it.
 const PER_MINUTE_MIN: u32 = 60;
-/// The longest retry delay when no tombstone fits. The level may rise before one expires.
+/// The longest retry delay when no tombstone fits.
 const RETRY_MAX_MS: u64 = 3_600_000;
 /// The life of a tombstone that awaits its marker. It is renewed when half is left, so it outlasts
-/// two weeks without a leader, or with one of an earlier version.
+/// two weeks without a leader.
 const STAND_IN_MS: u64 = 30 * 24 * 3_600_000;
 
 /// The proposed, uncommitted tombstones of one order ID.
@@ -144,8 +144,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejected> {
-        let (OrderRef::OutTradeNo(id), true) = (cancel.order, self.state.level.has_tombstones())
-        else {
+        let OrderRef::OutTradeNo(id) = cancel.order else {
             return Err(Code::OrderNotFound.into());
         };
         let replayed = self.has_tombstone(&cancel.digest, now);
@@ -169,11 +168,8 @@ impl Engine {
             true => Ok(()),
             false => self.state.tombstones.check_space(merchant, now),
         };
-        let until_ms = if !self.state.level.records_links() || self.mutated(Mutation::CloseExpires)
-        {
-            let end_ms = now_ms + self.config.tombstone_us / 1000;
-            let link_ms = origin.checkout.map_or(0, |link| link.time_ms);
-            link_ms.clamp(end_ms, end_ms + LINK_LIFE_MAX_MS)
+        let until_ms = if self.mutated(Mutation::CloseExpires) {
+            now_ms + 610_000
         } else if self.state.tombstones.is_fresh(&digest, now)
             || self.leader.tombstones.contains_key(&digest)
         {
@@ -201,7 +197,7 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        // With a signing time, a leader of an earlier version would accept a pay signed later.
+        // With a signing time, a leader of version 0.9.0 would accept a pay signed later.
         let record = TombstonePut { mch_id, out_trade_no, signed_ms: 0, until_ms };
         self.propose(now, &Record::Tombstone(record), out);
         let new = ProposedTombstone { out_trade_no, records: 0, callers: Vec::new() };

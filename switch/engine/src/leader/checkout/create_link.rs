@@ -90,7 +90,6 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {
-        self.state.level.require(9)?;
         if self.awaits_resume() {
             return Err(RejectKind::OnHold.into());
         }

@@ -307,9 +307,6 @@ impl Engine {
     }
 
     pub(crate) fn check_marker_space(&self) -> Result<(), Code> {
-        if !self.state.level.records_links() {
-            return Err(Code::NoRoute);
-        }
         if self.is_full() {
             return Err(Code::CapacityReached);
         }

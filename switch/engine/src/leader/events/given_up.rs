@@ -71,7 +71,6 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<Option<String>, Rejection> {
-        self.state.level.require(2)?;
         let merchant = match which {
             GivenUpEvents::Of(mch_id) => {
                 Some(self.state.merchants.find(&mch_id).ok_or(RejectKind::NoMerchant)?)

@@ -46,8 +46,7 @@ impl Engine {
     ) -> Option<&'a Arc<str>> {
         let contract = self.contract(channel_id);
         let Some(provider) = &contract.provider else {
-            let is_offered = !contract.takes_payer_details || self.state.level.has_accounts();
-            return is_offered.then(|| self.state.accounts.text(0));
+            return Some(self.state.accounts.text(0));
         };
         let account = own.of(&provider.set).or_else(|| {
             let default = defaults.of(&provider.set)?;
@@ -55,8 +54,8 @@ impl Engine {
                 .then_some(default)
         });
         account.filter(|account| match &provider.cards {
-            Some(cards) => self.state.level.has_cards() && cards.serves_account(account),
-            None => self.state.level.has_accounts() && !self.is_other_kind(channel_id, account),
+            Some(cards) => cards.serves_account(account),
+            None => !self.is_other_kind(channel_id, account),
         })
     }
 
@@ -84,7 +83,7 @@ impl Engine {
     ) -> Option<(Arc<str>, [u8; 16])> {
         let has_rule = self.site.routes.logs_addresses && is_in_person(pay.scene)
             || self.site.routes.logs_card_addresses && pay.method == Method::Card;
-        let is_watched = has_rule && pay.client_ip != [0; 16] && self.state.level.has_accounts();
+        let is_watched = has_rule && pay.client_ip != [0; 16];
         (is_watched || self.may_need_payer(merchant)).then_some(())?;
         Some((Arc::clone(self.account(merchant, channel)?), pay.client_ip))
     }
@@ -204,10 +203,6 @@ impl Engine {
 
     /// Validates a command that sets a merchant's account or the default account.
     pub(crate) fn check_account(&self, put: &AccountPut) -> Result<(), Rejection> {
-        self.state.level.require(3)?;
-        if put.kind.as_str().contains(':') {
-            self.state.level.check_account_sets()?;
-        }
         if put.kind.is_empty() || !is_account(put.account.as_bytes()) {
             return Err(RejectKind::Invalid
                 .because(format!("an account has at most {ACCOUNT_MAX} printable characters")));
@@ -216,25 +211,5 @@ impl Engine {
             return Err(RejectKind::NoMerchant.into());
         }
         Ok(())
-    }
-
-    /// Rejects the replacement of an account that is still searched for charges that a restore
-    /// lost. Below format level 12, only the current account is searched.
-    pub(crate) fn check_replacement(
-        &self,
-        owner: Option<MchId>,
-        set: &ShortText,
-        account: &str,
-    ) -> Result<(), Rejection> {
-        let default = self.state.assigned(None, set).filter(|_| !account.is_empty());
-        let current = self.state.assigned(owner, set).or(default);
-        let mut open = self.restore_window().channels.keys().filter_map(|it| self.provider(*it));
-        let is_searched = open.any(|it| it.kind.as_str() == crate::kind_of_set(set.as_str()));
-        if !is_searched || current.is_none_or(|it| **it == *account) {
-            return Ok(());
-        }
-        self.state.level.require(12).map_err(|remedy| {
-            RejectKind::Level.because(format!("the account has an open restore window: {remedy}"))
-        })
     }
 }

@@ -134,7 +134,7 @@ impl Engine {
             live.later_attempts = live.later_attempts.saturating_add(1);
         }
         let will_send = !self.may_have_been_paid(sequence);
-        let trace = will_send.then(|| self.take_trace(channel, sequence, now, out)).flatten();
+        let trace = will_send.then(|| self.take_trace(channel, now, out)).flatten();
         let purchase = trace.map(|trace| {
             (trace, self.site.payers.get(&sequence).map_or("", |payer| token_of(&payer.content)))
         });

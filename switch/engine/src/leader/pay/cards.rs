@@ -1,10 +1,6 @@
 //! Card channels: when they accept a purchase or refund, and what any leader needs to reverse one
 //! (docs/internals/state-machine.md, C19). Each purchase and refund takes a trace number (STAN),
-//! which must be unique within a configured period. Cards need format level 7.
-//!
-//! An acquirer's system (its "host") cannot be queried, so a leader that leaves in the middle of a
-//! purchase makes its successor reverse it. Before a handover to a site that accepts no forwarded
-//! responses, the leader therefore winds down: it starts no new card requests.
+//! which must be unique within a configured period.
 
 use crate::config::{CardConfig, CardRefunds};
 use crate::leader::Rejected;
@@ -17,16 +13,9 @@ use protocol::code::Code;
 use std::sync::Arc;
 
 /// Retry delays of a refund, milliseconds.
-const HANDOVER_RETRY_MS: u32 = 200;
 const NO_TRACE_RETRY_MS: u32 = 60_000;
 
 impl Engine {
-    /// Returns the longest response timeout of any card channel, in microseconds.
-    pub fn card_timeout_us(&self) -> Option<u64> {
-        let cards = self.config.channels.iter().filter(|channel| channel.cards().is_some());
-        cards.map(|channel| channel.reply_timeout_us).max()
-    }
-
     /// Whether this site has not signed on at an acquirer in its routes, or has been disconnected
     /// for more than a moment. Another site should then lead: it can reverse what is in doubt here.
     pub fn lacks_host(&self, now: Now) -> bool {
@@ -34,16 +23,6 @@ impl Engine {
             let is_down = !live.up && now.mono_us >= live.outage.end;
             is_down && config.cards().is_some() && self.site.routes.uses_channel(config.id)
         })
-    }
-
-    /// Sets whether the leader starts no new card requests, because a handover is due.
-    pub fn wind_down(&mut self, winds_down: bool) {
-        self.leader.winds_down = winds_down;
-    }
-
-    /// Whether a handover now would put a purchase or refund in doubt.
-    pub fn awaits_host(&self) -> bool {
-        self.leader.at_acquirer.iter().any(|sequence| self.is_at_acquirer(*sequence))
     }
 
     /// The trace numbers that this shard has used at a channel in the current period. In the period
@@ -74,10 +53,7 @@ impl Engine {
     /// Returns the reason, if any, why a card channel accepts no purchase now.
     pub(crate) fn card_skip_reason(&self, channel: u16) -> Option<SkipReason> {
         let usage = self.trace_usage(channel, self.now)?;
-        if usage.used >= usage.purchases_max() {
-            return Some(SkipReason::NoTrace);
-        }
-        self.leader.winds_down.then_some(SkipReason::Handover)
+        (usage.used >= usage.purchases_max()).then_some(SkipReason::NoTrace)
     }
 
     /// Checks that a card channel accepts a refund or capture now. Other channels pass.
@@ -88,8 +64,6 @@ impl Engine {
             Err(Code::NoRoute.into())
         } else if self.trace_usage(channel, now).is_some_and(|it| it.used >= it.refunds_max()) {
             Err(Rejected(Code::ChannelUnavailable, NO_TRACE_RETRY_MS))
-        } else if self.leader.winds_down {
-            Err(Rejected(Code::ChannelUnavailable, HANDOVER_RETRY_MS))
         } else {
             Ok(())
         }
@@ -100,7 +74,6 @@ impl Engine {
     pub(crate) fn take_trace(
         &mut self,
         channel: u16,
-        sequence: u64,
         now: Now,
         out: &mut Outputs,
     ) -> Option<u32> {
@@ -111,22 +84,7 @@ impl Engine {
         }
         let trace = self.leader.traces.next(channel, self.config.shard, shards);
         self.leader.traces.take(channel, self.state.level, now.wall_us);
-        while self.leader.at_acquirer.front().is_some_and(|first| !self.is_at_acquirer(*first)) {
-            self.leader.at_acquirer.pop_front();
-        }
-        self.leader.at_acquirer.push_back(sequence);
         Some(trace)
-    }
-
-    /// Whether the first request of the payment or of a refund has no committed result yet.
-    fn is_at_acquirer(&self, sequence: u64) -> bool {
-        let Some(order) = self.state.orders.get(sequence) else { return false };
-        let mut refunds = self.follow_ups_of(sequence);
-        order.live.starting
-            || order.attempt.state == AttemptState::Started
-            || refunds.any(|(_, it)| {
-                it.proposed || it.live.ending || self.awaits_first_response(it.live.case)
-            })
     }
 
     /// Returns the card data for a request about a purchase, or `None` for other attempts.

@@ -99,16 +99,6 @@ impl Engine {
         if pay.forbidden_tags {
             return Err(PayError::invalid("tags").because("a tag contains a card number"));
         }
-        if self.lacks_level_for(pay) {
-            return Err(
-                PayError::invalid("tags").because(format!("a tag {}", ReplyBody::LONG_TEXT))
-            );
-        }
-        if pay.flags != PayFlags::NONE && !self.state.level.has_pay_flags() {
-            let why =
-                "this kind of payment needs a higher format level (`payswitch admin level raise`)";
-            return Err(PayError::from(Code::NoRoute).because(why));
-        }
         self.check_expiry(pay, now)?;
         // This too follows the duplicate check, so an accepted payment is still reported.
         if pay.currency.exponent().is_none() {
@@ -206,12 +196,6 @@ impl Engine {
         Ok(())
     }
 
-    /// Whether a tag needs the long text encoding, which the log's format level does not allow yet.
-    fn lacks_level_for(&self, pay: &PayInput<'_>) -> bool {
-        let details = || PayerDetails::read(pay.method, pay.scene, pay.client_ip, pay.content);
-        !self.state.level.keeps_texts() && details().is_some_and(|details| !details.tags.is_plain())
-    }
-
     /// Checks the merchant's status and amount limits. Large amounts may need a second signature.
     #[inline]
     pub(super) fn check_merchant(
@@ -258,7 +242,7 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let provider = self.provider_data(merchant, channel, pay);
-        let trace = self.take_trace(channel, self.state.orders.len(), now, out);
+        let trace = self.take_trace(channel, now, out);
         let begin = Begin {
             sequence: self.state.orders.len(),
             ordinal: 1,

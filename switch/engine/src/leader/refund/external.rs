@@ -112,7 +112,7 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let counts = order.attempt.ordinal == attempt
             && !matches!(order.state, OrderState::Failed | OrderState::Closed);
-        (counts && self.state.level.has_external_refunds())
+        counts
             .then(|| order.refunded - self.external_total(sequence, RefundOrigin::Chargeback))
     }
 
@@ -162,7 +162,6 @@ impl Engine {
         sequence: u64,
         refund: ExternalRefund,
     ) -> Result<Plan, Rejection> {
-        self.state.level.require(9)?;
         let order = &self.state.orders[sequence];
         if order.state != OrderState::Paid {
             return Err(RejectKind::NotPaid

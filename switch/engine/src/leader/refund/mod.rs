@@ -75,7 +75,7 @@ impl Engine {
         if input.card_like_reason && self.state.orders[sequence].method == Method::Card {
             return Err(Code::InvalidField.into());
         }
-        let reason = self.reason_to_keep(&input.reason)?;
+        let reason = text::decode(input.reason.as_bytes());
         if self.is_finalizing(sequence) {
             self.leader.postponed.push(Postponed::Refund(*input));
             return Ok(());
@@ -95,16 +95,6 @@ impl Engine {
         let origin = &input.origin;
         self.attach(Owner::FollowUp(slot), origin.waiter, origin.wait_us, false, now);
         Ok(())
-    }
-
-    /// Returns the reason to store in a refund's record. Below format level 6 none is stored, and
-    /// only the plain encoding is accepted, as at older sites.
-    fn reason_to_keep<'r>(&self, reason: &'r WireReason) -> Result<Cow<'r, str>, Rejected> {
-        match reason.as_bytes() {
-            wire if self.state.level.keeps_texts() => Ok(text::decode(wire)),
-            wire if text::is_plain(wire) => Ok("".into()),
-            _ => Err(Code::InvalidField.into()),
-        }
     }
 
     #[inline]
@@ -241,7 +231,7 @@ impl Engine {
     /// hashed from the merchant's refund ID. The provider then recognises a retry even after a
     /// restore.
     pub(super) fn hashes_refunds(&self, channel: u16) -> bool {
-        self.state.level.survives_restores() && self.contract(channel).rules.hashed_refund_ids
+        self.contract(channel).rules.hashed_refund_ids
     }
 
     /// Allocates a follow-up's slot and proposes its record, which may name a member of staff or a
@@ -273,7 +263,7 @@ impl Engine {
         // The acquirer would take a reused trace number for a retry. If none is free, the refund
         // gets none and becomes MANUAL.
         let channel = channel.filter(|it| kind.origin().is_none() && self.has_trace(*it, now));
-        let trace = channel.and_then(|it| Some((it, self.take_trace(it, sequence, now, out)?)));
+        let trace = channel.and_then(|it| Some((it, self.take_trace(it, now, out)?)));
         let state = &self.copy_for_record(sequence);
         let record = FollowUpStart {
             sequence,
@@ -573,8 +563,7 @@ impl Engine {
                 && refund.reason == Reason::BudgetSpent
                 && (refund.class, class) != (Class::NotFound, Class::NotFound)
         };
-        self.state.level.reopens_manual()
-            && self.state.orders.follow_ups.get(slot).is_some_and(waits)
+        self.state.orders.follow_ups.get(slot).is_some_and(waits)
     }
 
     fn classify_follow_up(&self, slot: u32, evidence: &Evidence) -> Statement {

@@ -207,7 +207,6 @@ impl Engine {
             usize::from(FINISHES_MIN).saturating_sub(all(FollowUpKind::Finish).count()).max(1);
         let collides = self.collides(sequence, kind, &input.out_share_no);
         first_obstacle([
-            (!self.state.level.has_pay_flags(), Code::NoRoute),
             (!order.state.is_final(), Code::OrderNotFinal),
             (order.state != OrderState::Paid, Code::NotPaid),
             (!order.flags.has(PayFlags::SHARING), Code::InvalidField),
@@ -239,7 +238,7 @@ impl Engine {
     fn may_share_adopted(&self, sequence: u64, is_share: bool) -> bool {
         let order = &self.state.orders[sequence];
         self.shares_at(order.merchant, order.attempt.channel)
-            || !is_share && self.state.level.check_alipay_sharing().is_ok()
+            || !is_share
     }
 
     /// The ordinals that a payment has left, apart from those that its refunds may need.

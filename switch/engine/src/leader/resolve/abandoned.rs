@@ -155,7 +155,7 @@ impl Engine {
     fn end_trade(&mut self, key @ (sequence, attempt): AttemptKey, now: Now, out: &mut Outputs) {
         let Some(trade) = self.leader.abandoned.trades.get_mut(&key) else { return };
         if !self.state.orders.attempt(sequence, attempt).is_some_and(Attempt::is_abandoned) {
-            // The format level was too low to log the trade as abandoned.
+            // The log does not have the trade as abandoned.
             self.leader.abandoned.remove(key);
         } else if !std::mem::replace(&mut trade.is_ending, true) {
             self.propose(now, &Record::TradeEnd { sequence, attempt }, out);

@@ -400,9 +400,7 @@ impl Engine {
     pub(crate) fn give_up(&mut self, sequence: u64, now: Now, out: &mut Outputs) {
         let mut statement = Statement::plain(Class::BudgetSpent, Reason::BudgetSpent);
         let case = self.leader.resolver.cases.get(self.state.orders[sequence].live.case);
-        if self.state.level.keeps_moved_amount() {
-            statement.amount = case.map_or(0, |open| open.charged);
-        }
+        statement.amount = case.map_or(0, |open| open.charged);
         let to = if self.mutated(Mutation::GiveUpIsFailed) {
             AttemptState::Declined
         } else {

@@ -14,7 +14,6 @@ use crate::config::EXECUTES_WITHIN_MAX_US;
 use crate::input::{Now, Phase};
 use crate::leader::{Facts, Statement};
 use crate::order::{AttemptState, Order};
-use crate::routing::SkipReason;
 use crate::{Engine, Mutation};
 use protocol::code::Scene;
 use switch_contract::code;
@@ -30,20 +29,6 @@ impl Engine {
     pub(crate) fn delays_charges(&self, channel: u16) -> bool {
         self.contract(channel).rules.executes_within_us > 0
             && !self.mutated(Mutation::DelayIsIgnored)
-    }
-
-    /// Checks that every site would wait for a charge at this channel. A restore may have lost a
-    /// rise of the level and charges after it, so the channel then stays on their routes, as down.
-    #[inline]
-    pub(crate) fn check_delay_level(&self, channel: u16) -> Result<(), SkipReason> {
-        if !self.delays_charges(channel) || self.state.level.delays_charges() {
-            Ok(())
-        } else if self.restore_window().is_open(channel) {
-            Err(SkipReason::Down)
-        } else {
-            let why = "delayed charges need format level 14 (`payswitch admin level raise`)";
-            Err(SkipReason::Unsupported(why))
-        }
     }
 
     /// Returns until when the newest attempt's charge may execute, in Unix microseconds, or `None`
@@ -134,8 +119,7 @@ impl Engine {
     /// any recurring payment may have the longest deadline.
     pub(crate) fn executes_for_us(&self, order: &Order) -> Option<u64> {
         let may_be_delayed = self.channel(order.attempt.channel).is_none()
-            && order.scene == Scene::Recurring
-            && self.state.level.delays_charges();
+            && order.scene == Scene::Recurring;
         let longest_us = order.attempt.began_ms.saturating_mul(1000) + EXECUTES_WITHIN_MAX_US;
         let until_us = self.executes_until_us(order).or(may_be_delayed.then_some(longest_us))?;
         until_us.checked_sub(self.now.wall_us).filter(|left_us| *left_us > 0)

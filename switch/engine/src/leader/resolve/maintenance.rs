@@ -149,7 +149,6 @@ impl Engine {
         let is_pausable = self.pausable_follow_up(open).is_some();
         let stops_clock = is_pausable && self.is_in_maintenance(open.channel);
         let parks = stops_clock
-            && self.state.level.parks_refunds()
             && self.cards(open.channel).is_some()
             && it.kind != FollowUpKind::Capture
             && !(it.is_parked() || it.live.ending || self.follow_up_is_unsendable(case));

@@ -74,7 +74,6 @@ impl Engine {
         };
         is_safe
             && !channel.queryable
-            && self.state.level.resumes_without_queries()
             && !self.follow_up_is_unsendable(case)
             // Operators may have decided it in the records that a restore lost.
             && !self.has_lost_records(follow_up.sequence)
@@ -84,7 +83,7 @@ impl Engine {
     /// the class which event may reopen the follow-up.
     pub(super) fn class_in_manual(&self, case: u32) -> Class {
         let stays_missing = |open: &Case| open.retries.misses() > 1 && self.is_up(open.channel);
-        if self.state.level.keeps_moved_amount() && self.case_is_known(case) {
+        if self.case_is_known(case) {
             Class::Pending
         } else if self.leader.resolver.cases.get(case).is_some_and(stays_missing) {
             Class::NotFound

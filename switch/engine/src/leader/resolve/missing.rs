@@ -56,7 +56,6 @@ impl Engine {
         self.case_follow_up(case).is_some_and(|(open, it)| {
             (it.state, it.reason) == (RefundState::Manual, Reason::BudgetSpent)
                 && it.class == Class::NotFound
-                && self.state.level.reopens_manual()
                 && self.contract(open.channel).queryable
                 && !self.contract(open.channel).rules.may_miss_refunds
                 // Operators may have decided it in the records that a restore lost.

@@ -30,7 +30,7 @@ impl Engine {
                     || it.is_parked()
                     || it.live.ending)
         });
-        if waits && self.state.level.parks_shares() {
+        if waits {
             self.propose_parking(case, Class::NotSent, now, out);
         }
     }

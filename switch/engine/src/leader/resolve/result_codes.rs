@@ -91,7 +91,6 @@ impl Engine {
                 && statement.channel_ref.is_empty();
             return if keeps { order.attempt.channel_ref } else { statement.channel_ref };
         }
-        let text = self.failure_code(sequence, statement).unwrap_or(statement.channel_ref);
-        if self.state.level.keeps_retry_advice() { text } else { code::split(text).0 }
+        self.failure_code(sequence, statement).unwrap_or(statement.channel_ref)
     }
 }

@@ -258,7 +258,7 @@ impl Engine {
                 });
             }
             Evidence::Offered { charge_no, offer: received } => {
-                offer = self.state.level.keeps_offers().then(|| Arc::clone(received));
+                offer = Some(Arc::clone(received));
                 (ChannelStatus::Pending, 0, charge_no, 0, order.currency, ShortText::EMPTY)
             }
         };
@@ -270,7 +270,7 @@ impl Engine {
         let money_matches = amount == expected && currency == order.currency;
         // An amount for another charge or in another currency is not this payment's.
         let is_ours = id_matches && currency == order.currency;
-        let amount = if is_ours || !self.state.level.keeps_moved_amount() { amount } else { 0 };
+        let amount = if is_ours { amount } else { 0 };
         let (class, reason) = match status {
             ChannelStatus::Success if id_matches && money_matches => (Class::Success, Reason::None),
             ChannelStatus::Success => (Class::Integrity, Reason::Integrity),
@@ -531,8 +531,7 @@ impl Engine {
             // The provider closes only unpaid orders, so a success is final.
             reversal_rejected: reversal_rejected || self.has_offers(channel.id),
             reversal_open: self.reversal_is_open(case),
-            reopens: self.state.level.reopens_manual()
-                && order.attempt.class == Class::BudgetSpent
+            reopens: order.attempt.class == Class::BudgetSpent
                 && !outlasted_reversals,
             reversal_started: order.attempt.reversal_started,
             void_by_reversal: false,
@@ -573,7 +572,6 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let (order_state, reason) = self.order_after(sequence, to, statement, now);
         let is_abandoned = (to, statement.class) == (AttemptState::Void, Class::Silent)
-            && self.state.level.keeps_abandoned_trades()
             && self.is_payable_unshown(sequence);
         let outcome = Outcome {
             sequence,
@@ -588,7 +586,7 @@ impl Engine {
             offer: statement.offer.clone().filter(|_| to == AttemptState::Awaiting),
             discount: statement
                 .discount
-                .filter(|_| to == AttemptState::Succeeded && self.state.level.keeps_context()),
+                .filter(|_| to == AttemptState::Succeeded),
         };
         match statement.class {
             Class::Integrity => raise(out, AlarmKind::Integrity, sequence, outcome.attempt),

@@ -110,7 +110,7 @@ impl Engine {
         (charge, order_id): Candidate,
     ) -> Option<Digest> {
         // Nothing confirms the order of a card entry, so it is never claimed.
-        (self.state.level.claims_lost_charges() && self.cards(channel).is_none()).then_some(())?;
+        self.cards(channel).is_none().then_some(())?;
         let order = self.order_of_id(channel, charge.as_bytes())?;
         self.state
             .restore

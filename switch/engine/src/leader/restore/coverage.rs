@@ -3,7 +3,6 @@
 //! lost. An account is named `SIGNER` or `SIGNER/SUB_MERCHANT`, where the signer holds the keys.
 
 use crate::settings::Kind;
-use crate::state::restore::for_accounts;
 use crate::{Engine, RejectKind, Rejection, RestoreStep, is_account, signer};
 use protocol::id::{MchId, ShortText};
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,9 +122,9 @@ impl Engine {
         channel: u16,
         periods: &[ListPeriod],
         accounts: &[String],
-    ) -> Result<(Vec<RestoreStep>, u64), Rejection> {
+    ) -> (Vec<RestoreStep>, u64) {
         let window = &self.state.restore;
-        let Some(start_ms) = window.covered_ms(channel, "") else { return Ok((Vec::new(), 0)) };
+        let Some(start_ms) = window.covered_ms(channel, "") else { return (Vec::new(), 0) };
         // payswitch does not know the accounts behind a channel without an adapter.
         let is_native = self.is_configured(channel)
             && self.config.channels[usize::from(channel) - 1].provider.is_none();
@@ -153,21 +152,8 @@ impl Engine {
                 && covered_to(part) > covered_to(holder.as_str()).max(window.since_ms)
                 && covered_to(part) >= self.list_end_ms(channel)
             {
-                // Earlier versions would ignore the period, and look for a bill of that name.
-                self.state.level.require(13)?;
                 reached.push((part, covered_to(part)));
             }
-        }
-        if !self.state.level.tracks_lists() {
-            let covered_ms = reached.iter().map(|it| it.1).min().unwrap_or_else(|| covered_to(""));
-            let goal_ms = reached.iter().map(|it| it.1).max().unwrap_or(0).min(window.since_ms);
-            let behind: Vec<_> =
-                reached.iter().filter(|it| it.1 < goal_ms).map(|it| it.0).collect();
-            return if behind.is_empty() {
-                Ok((Vec::new(), covered_ms))
-            } else {
-                Err(missing_periods(&behind))
-            };
         }
         let is_progress = |(account, ms): &(&str, u64)| {
             let known_ms = window.accounts.get(&channel).and_then(|it| it.get(*account));
@@ -178,15 +164,6 @@ impl Engine {
             covered_ms,
         };
         // An account that becomes known later must not inherit the others' progress.
-        Ok((reached.into_iter().filter(is_progress).map(step).collect(), covered_to("")))
+        (reached.into_iter().filter(is_progress).map(step).collect(), covered_to(""))
     }
-}
-
-/// Rejects a partial list. Format level 9 cannot record that only some accounts are covered.
-fn missing_periods(accounts: &[&str]) -> Rejection {
-    RejectKind::Level.because(format!(
-        "the list lacks periods{}. Below format level 10, one file must cover all accounts: add \
-         them, or run `payswitch admin level raise`",
-        for_accounts(accounts)
-    ))
 }

@@ -34,9 +34,6 @@ impl Engine {
             let removal = |order| LostEntry { order, amount: 0, ..LostEntry::clone(entry) };
             replaced.extend(earlier.filter(|order| *order != entry.order).map(removal));
         }
-        if entries.windows(2).any(|pair| pair[0].is_twin_of(&pair[1])) {
-            self.state.level.require(12)?;
-        }
         let is_new =
             |it: &&LostEntry| it.amount > 0 && !window.lost.contains_key(&it.key(channel, 0));
         if entries.iter().filter(is_new).count() > LOST_MAX.saturating_sub(window.count_at(channel))

@@ -103,17 +103,10 @@ impl Engine {
             charges.iter().map(move |it| ProbeQuery { topic: Topic::NextTry(*digest), ..*it })
         });
         let queries: Vec<_> = queries.collect();
-        // From format level 10, a try that is paid later is refunded instead.
-        let may_be_paid = !self.state.level.claims_lost_charges()
-            && probe.began_us < (self.state.restore.since_ms + self.lost_try_ms()) * 1000
-            && self
-                .config
-                .channels
-                .iter()
-                .any(|it| it.is_irrevocable() && channels.contains(&it.id));
+        // A try that is paid later is refunded.
         Ok(match probe.results(&queries)?.iter().map(|it| it.state).max() {
-            None | Some(State::Absent) if !may_be_paid => Verdict::Proceed,
-            None | Some(State::Absent | State::Unknown) => UNKNOWN,
+            None | Some(State::Absent) => Verdict::Proceed,
+            Some(State::Unknown) => UNKNOWN,
             Some(_) => conflict,
         })
     }

@@ -113,8 +113,7 @@ impl Engine {
     /// because the first may have ended without an offer.
     fn may_hide_retry(&self, sequence: u64) -> bool {
         let second = &self.state.orders[sequence].attempt;
-        self.state.level.retries_lost_offers()
-            && second.ordinal == 2
+        second.ordinal == 2
             && self.state.orders.attempt(sequence, 1).is_some_and(|first| {
                 first.channel != second.channel
                     && self.has_offers(first.channel)

@@ -11,7 +11,7 @@ use crate::leader::resolve::Subject;
 use crate::order::{Attempt, AttemptState, CancelCause, Class, FollowUp, FollowUpKind};
 use crate::output::{AlarmKind, Outputs, raise};
 use crate::record::{Decision, FollowUpOutcome, Money, Outcome, Record};
-use crate::{Engine, Level, RejectKind, Rejection};
+use crate::{Engine, RejectKind, Rejection};
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use protocol::money::{Amount, Currency};
@@ -113,13 +113,13 @@ impl Engine {
         }
     }
 
-    /// Checks a decision against the known facts. Returns its amounts, from format level 2 on.
+    /// Checks a decision against the known facts. Returns its amounts.
     pub(crate) fn check_decision(
         &self,
         subject: Subject,
         choice: Ruling,
         out: &mut Outputs,
-    ) -> Result<Option<Money>, Rejection> {
+    ) -> Result<Money, Rejection> {
         let checked = match subject {
             Subject::Attempt(sequence)
                 if choice != Ruling::NotMoved && self.is_uncaptured(sequence) =>
@@ -139,7 +139,6 @@ impl Engine {
                     requested,
                     order.currency,
                     choice,
-                    self.state.level,
                 )
             }
             Subject::FollowUp(slot) => match self.state.orders.follow_ups.get(slot) {
@@ -163,8 +162,7 @@ impl Engine {
         if checked.is_err() && choice == Ruling::NotMoved {
             self.query_for_decision(subject, out);
         }
-        let keeps = self.state.level.keeps_moved_amount();
-        checked.map(|money| keeps.then_some(money))
+        checked
     }
 
     /// Whether the payment is an authorisation for which nothing suggests a capture.
@@ -258,7 +256,7 @@ impl Engine {
             (_, class) => class,
         };
         let is_new = (known.class, known.charged) != (class, charged);
-        if !self.state.level.keeps_moved_amount() || known.state != AttemptState::Manual || !is_new
+        if known.state != AttemptState::Manual || !is_new
         {
             return;
         }
@@ -293,7 +291,7 @@ impl Engine {
     ) {
         let Some(refund) = self.state.orders.follow_ups.get(slot) else { return };
         let is_useful = !matches!(statement.class, Class::Silent | Class::Success);
-        if !self.state.level.keeps_moved_amount() || !is_useful || refund.class == statement.class {
+        if !is_useful || refund.class == statement.class {
             return;
         }
         let no_reason = statement.reason == Reason::None;
@@ -356,7 +354,6 @@ fn check_charge_decision(
     requested: i64,
     currency: Currency,
     choice: Ruling,
-    level: Level,
 ) -> Result<Money, Rejection> {
     let reported = attempt.charged;
     let (amount, give_back) = match choice {
@@ -371,25 +368,16 @@ fn check_charge_decision(
                     )
                 }
             };
-            let instead = match level.keeps_moved_amount() {
-                true => "use --give-back to refund it, or --moved to keep it",
-                false => "have the provider reverse it, or use --moved to keep the money",
-            };
             return Err(RejectKind::ChargeReported.because(format!(
-                "the provider reports that it took {charged}, and has not reversed that: \
-                 {instead}. It is being queried again, so check the payment in a moment"
+                "the provider reports that it took {charged}, and has not reversed that: use \
+                 --give-back to refund it, or --moved to keep it. It is being queried again, so \
+                 check the payment in a moment"
             )));
         }
         Ruling::NotMoved => return Ok(Money { reported, moved: 0, refund_payer: false }),
         Ruling::Moved(amount) => (amount, false),
         Ruling::Refund(amount) => (amount, true),
     };
-    if !level.keeps_moved_amount() {
-        if amount.is_some() || give_back {
-            level.require(2)?;
-        }
-        return Ok(Money { reported, moved: requested, refund_payer: give_back });
-    }
     let moved = match (amount, reported) {
         (Some(amount), _) => amount.minor(),
         // The provider reported another currency or charge, or the log did not keep the amount.

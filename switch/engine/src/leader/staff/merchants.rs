@@ -37,9 +37,7 @@ impl Engine {
     /// Gives an entry without an offset the cluster's, and validates it.
     pub(super) fn complete_entry(&self, merchant: &mut Merchant) -> Result<(), Rejection> {
         if merchant.limits.utc_offset_min == Limits::CLUSTER_OFFSET {
-            let is_storable = self.state.level.has_currency_limits();
-            merchant.limits.utc_offset_min =
-                if is_storable { self.config.utc_offset_min } else { 0 };
+            merchant.limits.utc_offset_min = self.config.utc_offset_min;
         }
         check_merchant(merchant)?;
         if let Some(name) =
@@ -49,7 +47,7 @@ impl Engine {
                 RejectKind::Invalid.because(format!("there is no gateway {name} in [[gateways]]"))
             );
         }
-        self.check_limits_level(&merchant.limits)
+        Ok(())
     }
 
     /// A merchant's entry after all proposed records.
@@ -119,7 +117,7 @@ impl Engine {
         Ok(None)
     }
 
-    /// Proposes a change of limits. Each record answers the ticket, and the first response counts.
+    /// Proposes a change of limits.
     pub(super) fn change_limits(
         &mut self,
         edit: LimitsEdit,
@@ -127,32 +125,10 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {
-        let (LimitsEdit { operator, mch_id, until_ms, .. }, now_ms) = (edit, now.wall_us / 1000);
-        let changed = self.check_limits_edit(&edit, now_ms)?;
-        let records = if self.state.level.has_currency_limits() {
-            vec![Record::LimitsEdit(edit)]
-        } else {
-            // Format level 1 records only complete sets of limits: the permanent set and one
-            // temporary set. A permanent change writes the temporary set again.
-            let mut puts = vec![(changed.limits_at(now_ms), until_ms)];
-            if until_ms == 0 {
-                let temporary = changed.temporary.iter().map(|it| (&it.limits, it.until_ms));
-                puts = std::iter::once((&changed.limits, 0)).chain(temporary).collect();
-            }
-            let put = |(limits, until_ms): (&Limits, u64)| {
-                Record::LimitsPut(LimitsPut { operator, mch_id, limits: limits.clone(), until_ms })
-            };
-            puts.into_iter().map(put).collect()
-        };
-        for record in records {
-            let mut after = changed.clone();
-            if let Record::LimitsPut(put) = &record {
-                after.put_limits(put.limits.clone(), put.until_ms);
-            }
-            self.expect_entry(after, ticket);
-            self.leader.tickets.push_back(ticket);
-            self.propose(now, &record, out);
-        }
+        let changed = self.check_limits_edit(&edit, now.wall_us / 1000)?;
+        self.expect_entry(changed, ticket);
+        self.leader.tickets.push_back(ticket);
+        self.propose(now, &Record::LimitsEdit(edit), out);
         Ok(())
     }
 
@@ -169,18 +145,7 @@ impl Engine {
         }
         let changed = merchant.with_limits(&edit.change, edit.until_ms, now_ms)?;
         check_limits(changed.limits_at(now_ms))?;
-        self.check_limits_level(changed.limits_at(now_ms))?;
         Ok(changed)
-    }
-
-    fn check_limits_level(&self, limits: &Limits) -> Result<(), Rejection> {
-        if limits.fits_level_1() {
-            return Ok(());
-        }
-        let why = |why: Rejection| {
-            RejectKind::Level.because(format!("per-currency limits and utc_offset: {why}"))
-        };
-        self.state.level.require(2).map_err(why)
     }
 
     /// Responds that a merchant is kept. If it is still being created, a change of leader can lose
@@ -227,8 +192,6 @@ impl Engine {
 
     /// Validates a suspend or resume command. Returns a response if it would change nothing.
     fn check_suspend(&self, request: &Suspend) -> Result<Option<String>, Rejection> {
-        self.state.level.require(2)?;
-        self.state.level.check_note(&request.note)?;
         let merchant = self.merchant(&request.mch_id).ok_or(RejectKind::NoMerchant)?;
         Ok(match (&merchant.suspended, request.suspended) {
             (Some(by), true) if !replaces_freeze(self.state.level, request, by) => Some(format!(

@@ -62,7 +62,6 @@ impl Engine {
                 };
                 let put = AccountPut { operator, mch_id, kind, account };
                 self.check_account(&put)?;
-                self.check_replacement(mch_id, &kind, &put.account)?;
                 Record::AccountPut(put)
             }
             AdminCommand::ChangeLimits { mch_id, change, until_ms } => {
@@ -123,7 +122,6 @@ impl Engine {
                 return self.claim(mch_id, out_trade_no, now, out).map(|()| Some(String::new()));
             }
             AdminCommand::DismissCharge { channel, id } => {
-                self.state.level.require(10)?;
                 self.state.restore.since_ms().ok_or(RejectKind::NotRestored)?;
                 let step = RestoreStep::Dismissed(id);
                 Record::Restore(RestoreRecord { operator, channel, step })
@@ -138,7 +136,7 @@ impl Engine {
             } => {
                 let periods = self.own_periods(channel, periods)?;
                 let coverage = is_complete.then(|| self.coverage(channel, &periods, &accounts));
-                let (mut steps, covered_ms) = coverage.transpose()?.unwrap_or_default();
+                let (mut steps, covered_ms) = coverage.unwrap_or_default();
                 let names = names.into_iter().filter_map(|it| self.order_id_step(channel, it));
                 steps.splice(..0, self.entry_steps(channel, entries)?.into_iter().chain(names));
                 for step in steps {
@@ -164,7 +162,6 @@ impl Engine {
                 return Ok(None);
             }
             AdminCommand::Refund(refund) => {
-                self.state.level.check_staff_refunds()?;
                 let ticket = admin.ticket;
                 self.staff_refund(
                     PendingRefund { refund, operator, ticket, has_proposed: false },
@@ -174,7 +171,6 @@ impl Engine {
                 return Ok(None);
             }
             AdminCommand::Act(request) => {
-                self.state.level.check_staff_actions()?;
                 let (request, ticket) = (*request, admin.ticket);
                 self.staff_action(
                     PendingAction { request, operator, ticket, accepted: None },
@@ -190,11 +186,10 @@ impl Engine {
                 ruling: choice,
                 note,
             } => {
-                self.state.level.check_note(&note)?;
                 let subject =
                     self.find_undecided(&mch_id, &out_trade_no, out_refund_no.as_ref())?;
                 let money = self.check_decision(subject, choice, out)?;
-                return Ok(Some(self.preview_decision(subject, choice, money)));
+                return Ok(Some(self.preview_decision(subject, choice, Some(money))));
             }
             AdminCommand::Decide {
                 mch_id,
@@ -204,7 +199,6 @@ impl Engine {
                 second,
                 notes,
             } => {
-                notes.iter().try_for_each(|note| self.state.level.check_note(note))?;
                 let subject =
                     self.find_undecided(&mch_id, &out_trade_no, out_refund_no.as_ref())?;
                 // The decision that no money moved needs two operators too: it frees a refund's
@@ -225,7 +219,7 @@ impl Engine {
                     operator,
                     second,
                     note,
-                    money,
+                    money: Some(money),
                     second_note,
                 }))
             }

@@ -1,5 +1,4 @@
-//! Validates edits of a merchant's or the cluster's settings, and proposes their records. The log's
-//! format level must support each setting.
+//! Validates edits of a merchant's or the cluster's settings, and proposes their records.
 //!
 //! One record holds a new merchant's entry (keys and limits), accounts and settings, because log
 //! blocks can be split between records. A merchant without its accounts would be paid into the
@@ -10,7 +9,7 @@ use crate::merchant::{EXTERNAL_REFUND_EVENTS, Merchant, MerchantKey};
 use crate::record::{AccountPut, Record, SettingsPut};
 use crate::settings::codes::Code;
 use crate::settings::{Change, Edit, Kind, Owner, RewrappedKeys};
-use crate::{Engine, Level, Now, Outputs, RejectKind, Rejection};
+use crate::{Engine, Now, Outputs, RejectKind, Rejection};
 use protocol::id::ShortText;
 
 impl Engine {
@@ -23,35 +22,9 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), Rejection> {
-        self.state.level.require(8)?;
-        if edit.changes.iter().any(|change| change.setting().kind >= Kind::ReceiverRequest) {
-            self.state.level.require(9)?;
-        }
-        if edit.changes.iter().any(|change| change.setting().kind == Kind::BillUpload) {
-            self.state.level.require(13)?;
-        }
-        if edit.changes.iter().any(|change| change.setting().kind == Kind::StoreProfile) {
-            self.state.level.check_global_accounts()?;
-        }
-        self.add_external_events(&mut edit)?;
-        if edit.changes.iter().any(Change::concerns_alipay_sharing) {
-            self.state.level.check_alipay_sharing()?;
-        }
-        if edit.changes.iter().any(|it| it.is_h5() || crate::settings::codes::needs_level_9(it)) {
-            self.state.level.require(9)?;
-        }
-        if edit.changes.iter().any(|it| it.grants_finance() || it.enforces_staff()) {
-            self.state.level.require(9)?;
-        }
-        let mut settings = edit.changes.iter().map(|change| change.setting());
-        if settings.any(|it| it.kind == Kind::AccountProposal && it.name.contains(':')) {
-            self.state.level.check_account_sets()?;
-        }
+        add_external_events(&mut edit);
         edit.check_sizes()?;
         for (kind, account) in edit.accounts.iter().cloned() {
-            if edit.entry.is_none() {
-                self.check_replacement(edit.owner.mch_id(), &kind, &account)?;
-            }
             self.check_account(&AccountPut { operator, mch_id: None, kind, account })?;
         }
         let has_keys = edit.changes.iter().any(|it| it.setting().kind == Kind::ProviderKeys);
@@ -95,22 +68,6 @@ impl Engine {
         }
     }
 
-    /// A merchant's first stored webhook turns on the events for external refunds, if the format
-    /// level has them. Its other receivers may not expect refund IDs that they did not create.
-    fn add_external_events(&self, edit: &mut Edit) -> Result<(), Rejection> {
-        let option = (Kind::Policy, EXTERNAL_REFUND_EVENTS);
-        if edit.changes.iter().any(|it| (it.setting().kind, it.setting().name) == option) {
-            return self.state.level.require(9);
-        }
-        if edit.changes.iter().any(|it| it.setting().kind == Kind::Webhook && !it.removes())
-            && edit.seen.get(Kind::Webhook, "").is_none()
-            && self.state.level.has_external_refunds()
-        {
-            edit.changes.push(Change::set(Kind::Policy, EXTERNAL_REFUND_EVENTS, "on", b""));
-        }
-        Ok(())
-    }
-
     fn check_creation(&self, owner: Owner, entry: &mut Merchant) -> Result<(), Rejection> {
         if owner != Owner::Merchant(entry.mch_id) {
             return Err(RejectKind::Invalid.because("the entry belongs to another merchant"));
@@ -124,7 +81,6 @@ impl Engine {
     }
 
     fn check_provider_keys(&self, edit: &Edit) -> Result<(), Rejection> {
-        self.state.level.require(Level::PROVIDER_KEYS.number())?;
         let mut accounts = edit.changes.iter().map(|it| account_of(it.setting()));
         let account =
             accounts.next().flatten().filter(|first| accounts.all(|it| it == Some(*first)));
@@ -142,7 +98,6 @@ impl Engine {
     }
 
     fn check_rewrap(&self, owner: Owner, keys: &RewrappedKeys) -> Result<(), Rejection> {
-        self.state.level.check_key_rotation()?;
         let merchant =
             owner.mch_id().and_then(|id| self.merchant(&id)).ok_or(RejectKind::NoMerchant)?;
         if merchant.keys != keys.seen || self.proposed_entry(&merchant.mch_id).is_some() {
@@ -172,5 +127,17 @@ impl Engine {
                 .because(format!("somebody else has changed the account at {kind}")));
         }
         Ok(())
+    }
+}
+
+/// A merchant's first stored webhook turns on the events for external refunds. Its other receivers
+/// may not expect refund IDs that they did not create.
+fn add_external_events(edit: &mut Edit) {
+    let option = (Kind::Policy, EXTERNAL_REFUND_EVENTS);
+    if edit.changes.iter().all(|it| (it.setting().kind, it.setting().name) != option)
+        && edit.changes.iter().any(|it| it.setting().kind == Kind::Webhook && !it.removes())
+        && edit.seen.get(Kind::Webhook, "").is_none()
+    {
+        edit.changes.push(Change::set(Kind::Policy, EXTERNAL_REFUND_EVENTS, "on", b""));
     }
 }

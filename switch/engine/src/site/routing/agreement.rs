@@ -105,17 +105,11 @@ impl Engine {
         let provider = contract.provider.as_ref().filter(|_| contract.rules.offers);
         let kind = provider.map(|it| it.kind).unwrap_or_default();
         let signs = self.site.routes.agreement_role(channel) == AgreementRole::Signs;
-        let (Terms { alipay, wechat }, level) = (context.terms, self.state.level);
+        let Terms { alipay, wechat } = context.terms;
         match kind.as_str() {
             ALIPAY if !alipay => Err("signing there needs the tags `to.alipay.sign_*`"),
-            ALIPAY if !level.signs_agreements() => {
-                Err("signing an agreement needs format level 12")
-            }
             ALIPAY => Ok(()),
             WECHAT_PAY if !wechat => Err("signing there needs the tags `to.wechatpay.sign_*`"),
-            WECHAT_PAY if !level.signs_wechat_agreements() => {
-                Err("signing an agreement needs format level 14")
-            }
             WECHAT_PAY if signs => Ok(()),
             WECHAT_PAY => Err("only a `sign` channel can sign an agreement"),
             _ => Err("the channel cannot sign agreements"),

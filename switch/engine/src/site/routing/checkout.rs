@@ -33,7 +33,6 @@ impl Engine {
     /// The WeChat apps (appids) in which the merchant can be paid. Returns `None` if a channel of
     /// that wallet may accept any, because it has no built-in adapter or this site lacks its keys.
     pub(crate) fn page_apps(&self, merchant: u32, currency: Currency) -> Option<PageApps> {
-        let may_exchange = self.state.level.check_service_accounts().is_ok();
         let (mut all, mut listed, mut unlisted) = (PageApps::default(), None, Vec::new());
         for (channel, account, route) in self.checkout_channels(merchant, Method::Wallet, currency)
         {
@@ -44,7 +43,7 @@ impl Engine {
             };
             listed = Some(route.wallet);
             all.0.extend(apps.into_iter().map(|(appid, has_secret)| {
-                let account = if has_secret && may_exchange { account } else { "" };
+                let account = if has_secret { account } else { "" };
                 PageApp { appid, account: signer(account), is_up: route.is_up }
             }));
         }

@@ -40,8 +40,6 @@ pub enum SkipReason {
     Unhealthy(u8, Option<Trip>),
     /// The shard has used up this period's trace numbers (STANs) for card purchases.
     NoTrace,
-    /// The leader is about to change, and the new one would reverse an open card purchase.
-    Handover,
     /// The channel lacks the operation, such as authorisation. The text is for the merchant.
     Unsupported(&'static str),
     /// Only the account's WeChat Pay API v2 key is missing. Counted as [`Self::Unsupported`].
@@ -52,7 +50,7 @@ pub enum SkipReason {
 
 impl SkipReason {
     /// The reasons' names in metrics and for operators.
-    pub const NAMES: [&'static str; 15] = [
+    pub const NAMES: [&'static str; 14] = [
         "tried",
         "unwanted",
         "other_payer",
@@ -65,7 +63,6 @@ impl SkipReason {
         "full",
         "unhealthy",
         "no_trace",
-        "handover",
         "unsupported",
         "capacity",
     ];
@@ -95,7 +92,6 @@ impl SkipReason {
             Self::Capacity(Bottleneck::Provider) => Unavailable::InFlight,
             Self::Full => Unavailable::InFlight,
             Self::NoTrace => Unavailable::TraceNumbers,
-            Self::Handover => Unavailable::Handover,
             _ => return None,
         })
     }
@@ -115,9 +111,8 @@ impl SkipReason {
             Self::Full => 9,
             Self::Unhealthy(..) => 10,
             Self::NoTrace => 11,
-            Self::Handover => 12,
-            Self::Unsupported(_) | Self::NoV2Key => 13,
-            Self::Capacity(_) => 14,
+            Self::Unsupported(_) | Self::NoV2Key => 12,
+            Self::Capacity(_) => 13,
         }
     }
 }

@@ -341,7 +341,6 @@ impl Engine {
     ) -> Result<(), SkipReason> {
         let channel = &self.site.channels[usize::from(channel_id) - 1];
         let is_down = !channel.up && !self.is_reconnecting(channel_id);
-        self.check_delay_level(channel_id)?;
         if self.is_drained_indefinitely(channel_id) {
             Err(SkipReason::Drained)
         } else if self.is_in_maintenance(channel_id) {

@@ -10,8 +10,7 @@ impl Engine {
     /// Whether a lost offer can lead to a retry of the newest attempt.
     pub(super) fn is_retriable(&self, sequence: u64) -> bool {
         let order = &self.state.orders[sequence];
-        self.state.level.retries_lost_offers()
-            && order.attempt.ordinal == 1
+        order.attempt.ordinal == 1
             && !order.is_authorisation()
             && self.has_offers(order.attempt.channel)
             && !self.state.offers.contains_key(&sequence)

@@ -70,11 +70,6 @@ pub fn end_ms(setting: Setting<'_>) -> Option<u64> {
     }
 }
 
-pub(crate) fn needs_level_9(change: &Change) -> bool {
-    let starts = |name: &&str| change.value.starts_with(*name);
-    change.kind == Kind::Code && ["request=", "tags=", "revoked_ms="].iter().any(starts)
-}
-
 fn split<'a>(value: &'a str, name: &str) -> (&'a str, &'a str) {
     value.strip_prefix(name).and_then(|rest| rest.split_once(' ')).unwrap_or(("", value))
 }
@@ -96,7 +91,7 @@ mod tests {
         let value = "currency=CNY min=1 max=9 created_ms=2 ends_ms=0 store=tags=a=b c";
         let released = Change::set(Kind::Code, "07070707", value, &[7; 16]);
         let mut code = Code::read(released.setting()).unwrap();
-        assert!(code.save() == released && !needs_level_9(&released));
+        assert!(code.save() == released);
         code.tags.0.insert("a currency".into(), "桌 & %41=".into());
         code.tags.0.insert("b".into(), "1".into());
         code.request = "r-1".into();
@@ -104,6 +99,5 @@ mod tests {
         let revoked = code.revoke(5);
         let left = revoked.setting();
         assert_eq!((Code::read(left), request_of(left), end_ms(left)), (None, "r-1", Some(5)));
-        assert!(needs_level_9(&revoked) && needs_level_9(&code.save()));
     }
 }

@@ -1,5 +1,4 @@
-//! A merchant's option to keep a wallet's H5 (mobile browser) payments off its checkout page. From
-//! format level 9.
+//! A merchant's option to keep a wallet's H5 (mobile browser) payments off its checkout page.
 
 use super::{Change, Kind, Settings};
 use protocol::message::WithoutH5;
@@ -15,10 +14,6 @@ impl Change {
             true => Self::remove(Kind::Policy, &name),
             false => Self::set(Kind::Policy, &name, "off", b""),
         }
-    }
-
-    pub(crate) fn is_h5(&self) -> bool {
-        self.kind == Kind::Policy && self.name.starts_with(PREFIX)
     }
 }
 

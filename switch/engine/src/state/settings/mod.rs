@@ -217,15 +217,6 @@ impl Change {
         self.removes
     }
 
-    /// Versions before level 9 treat a person with this role as disabled.
-    pub(crate) fn grants_finance(&self) -> bool {
-        self.kind == Kind::Staff && self.value.contains(r#""role":"finance""#)
-    }
-
-    pub(crate) fn enforces_staff(&self) -> bool {
-        self.kind == Kind::Policy && &*self.name == LISTED_STAFF
-    }
-
     pub(crate) fn write(&self, b: &mut Vec<u8>) {
         b.push(u8::from(self.removes));
         self.setting().write(b);

@@ -18,10 +18,6 @@ impl Change {
             false => Self::remove(Kind::Policy, NAME),
         }
     }
-
-    pub(crate) fn concerns_alipay_sharing(&self) -> bool {
-        matches!((self.kind, &*self.name), (Kind::Policy, NAME) | (Kind::ReceiverRequest, ALIPAY))
-    }
 }
 
 impl Settings {

@@ -1,10 +1,10 @@
-//! Tests of format levels (versions of the log's records): a new log's first level, and how
-//! requests wait during a change.
+//! Tests of format levels (versions of the log's records): a new log's first level, the raise
+//! of an old log before its shards get leaders, and how requests wait during a change.
 
 use protocol::id::ShortText;
 
-use super::manual::Sites;
-use super::setup::SECOND;
+use super::manual::{ALL, Sites, round};
+use super::setup::{SECOND, last_release};
 use crate::config::LevelSettings;
 use crate::engine::Input;
 use crate::engine::record::{Record, Records};
@@ -14,8 +14,7 @@ use crate::replica::{ChangeOrigin, Stage};
 
 /// The settings of a new log, as `payswitch init` writes them, but no level rises by itself.
 pub(super) const NEW: LevelSettings =
-    LevelSettings { first: Level::NEWEST, namespace: Namespace::NONE, after_us: 0 };
-const OLD: LevelSettings = LevelSettings { first: Level::FIRST, ..NEW };
+    LevelSettings { floor: Level::FLOOR, first: Level::NEWEST, namespace: Namespace::NONE, after_us: 0 };
 /// A deployment's mask for the IDs that it sends to providers. It must precede all merchants.
 const NAMESPACE: Namespace = Namespace::from_bytes([7; 16]);
 const PRODUCTION: LevelSettings = LevelSettings { namespace: NAMESPACE, ..NEW };
@@ -108,72 +107,119 @@ fn a_new_log_begins_at_its_first_level() {
     }
 }
 
-#[test]
-fn a_new_log_does_not_wait_for_ever_for_a_missing_site() {
-    let mut sites = Sites::new(3, NEW);
-    sites.old_version = Some(2);
-    make_first_lead(&mut sites);
-    let merchant = sites.records(0, 1);
-    sites.push(0, merchant);
-    let from_us = sites.clock.get();
-    sites.run_until(|sites| sites.clock.get() > from_us + SECOND);
-    assert!(log_kinds(&mut sites, 0).is_empty(), "the merchant waits for the level");
-    sites.clock.set(from_us + 10 * SECOND);
-    sites.run_until(|sites| !log_kinds(sites, 0).is_empty());
-    assert_eq!(log_kinds(&mut sites, 0), ["M"], "it begins at the first level");
+fn namespaces(sites: &mut Sites, site: usize) -> [Namespace; 2] {
+    [0, 1].map(|shard| sites.process(site).worker.shards[shard].engine.namespace())
 }
 
-fn namespaces(sites: &mut Sites) -> [Namespace; 2] {
-    [0, 1].map(|shard| sites.process(0).worker.shards[shard].engine.namespace())
+fn levels(sites: &mut Sites, site: usize) -> [Level; 2] {
+    [0, 1].map(|shard| sites.process(site).worker.shards[shard].engine.level())
+}
+
+fn leads(sites: &mut Sites, site: usize, shard: usize) -> bool {
+    sites.process(site).worker.shards[shard].engine.leads()
+}
+
+/// Runs only these sites, until `done` returns true.
+fn run_among(sites: &mut Sites, among: &[usize], mut done: impl FnMut(&mut Sites) -> bool) {
+    while !done(sites) {
+        assert!(sites.clock.get() < 40 * SECOND, "it never comes");
+        assert_eq!(round(sites, among, &ALL), []);
+    }
+}
+
+fn run_for(sites: &mut Sites, duration_us: u64) {
+    let until_us = sites.clock.get() + duration_us;
+    sites.run_until(|sites| sites.clock.get() > until_us);
+}
+
+/// Makes the first two sites see that the third is down.
+fn disconnect_third(sites: &mut Sites) {
+    (0..2).for_each(|site| sites.process(site).shared.cluster_view.route(3).unwrap().set_up(false));
+}
+
+fn all_are_led(sites: &mut Sites) -> bool {
+    (0..2).all(|shard| (0..2).any(|site| leads(sites, site, shard)))
 }
 
 #[test]
-fn every_shard_gets_the_namespace_before_a_merchant_despite_a_missing_site() {
+fn every_shard_of_a_new_log_gets_the_namespace_despite_a_missing_site() {
     let mut sites = Sites::new(3, PRODUCTION);
-    sites.old_version = Some(2);
-    make_first_lead(&mut sites);
+    disconnect_third(&mut sites);
+    run_among(&mut sites, &[0, 1], all_are_led);
+    run_among(&mut sites, &[0, 1], |sites| levels(sites, 0) == [Level::NEWEST; 2]);
+    assert_eq!(namespaces(&mut sites, 0), [NAMESPACE; 2]);
+}
+
+/// Returns sites with the last release's log, in which only shard 1 has a merchant.
+fn old_cluster(count: u8) -> Sites {
+    let mut sites = led_by_first(count, last_release());
     let merchant = sites.records(1, 1);
     sites.push(0, merchant);
-    let from_us = sites.clock.get();
-    // Only half a second runs, because after a whole one shard 1 returns to its preferred site.
-    sites.run_until(|sites| sites.clock.get() > from_us + SECOND / 2);
-    sites.clock.set(from_us + 10 * SECOND);
-    sites.run_until(|sites| log_kinds(sites, 1).contains(&"M".to_owned()));
+    run_for(&mut sites, SECOND / 2);
     assert_eq!(log_kinds(&mut sites, 1), ["L", "M"]);
-    assert_eq!(namespaces(&mut sites), [NAMESPACE; 2]);
+    sites.setup.levels = PRODUCTION;
+    sites
 }
 
 #[test]
-fn an_old_log_with_a_blank_first_shard_draws_no_namespace() {
-    let mut sites = led_by_first(1, OLD);
-    let merchant = sites.records(1, 1);
-    sites.push(0, merchant);
-    sites.run_until(|sites| !log_kinds(sites, 1).is_empty());
-    let worker = &mut sites.process(0).worker;
-    worker.levels = crate::worker::level::Levels::new(PRODUCTION, &worker.shared.cluster_view);
-    assert_eq!(raise_level(&mut sites), Ok(newest_in_force()));
-    sites.run_until(|sites| log_kinds(sites, 1) == ["M", "L"]);
-    assert_eq!(namespaces(&mut sites), [Namespace::NONE; 2]);
+fn an_old_log_is_raised_before_it_is_led_and_draws_no_namespace() {
+    let mut sites = old_cluster(1);
+    sites.restart(0);
+    sites.run_until(|sites| leads(sites, 0, 0) && leads(sites, 0, 1));
+    assert_eq!(levels(&mut sites, 0), [Level::FLOOR; 2]);
+    assert_eq!(namespaces(&mut sites, 0), [Namespace::NONE; 2]);
 }
 
 #[test]
-fn a_higher_first_level_does_not_raise_the_blank_shard_of_an_old_log() {
-    let mut sites = led_by_first(1, OLD);
-    let merchant = sites.records(1, 1);
-    sites.push(0, merchant);
-    sites.run_until(|sites| !log_kinds(sites, 1).is_empty());
-    let now = crate::engine::Now { mono_us: sites.clock.get(), wall_us: 0 };
-    let worker = &mut sites.process(0).worker;
-    worker.levels = crate::worker::level::Levels::new(PRODUCTION, &worker.shared.cluster_view);
-    worker.shards[0].await_first_level(Level::NEWEST, now);
-    add_merchants(&mut sites);
-    assert_eq!(log_kinds(&mut sites, 0), ["M"]);
+fn a_majority_raises_an_old_log() {
+    let mut sites = old_cluster(3);
+    (0..2).for_each(|site| sites.restart(site));
+    disconnect_third(&mut sites);
+    run_among(&mut sites, &[0, 1], all_are_led);
+    sites.restart(2);
+    sites.run_until(|sites| levels(sites, 2) == [Level::FLOOR; 2]);
+}
+
+#[test]
+fn the_raise_waits_for_a_connected_site_that_cannot_read_the_level_and_names_it() {
+    let mut sites = old_cluster(3);
+    (0..3).for_each(|site| sites.restart(site));
+    sites.old_version = Some(2);
+    // The third site is only silent about its level, so it must not be elected.
+    sites.process(2).worker.shards.iter_mut().for_each(|it| it.replica.set_incomplete(true));
+    run_for(&mut sites, 5 * SECOND);
+    assert!(levels(&mut sites, 0).iter().all(|level| *level < Level::FLOOR));
+    let status = sites.process(0).worker.levels.report().to_string();
+    assert!(status.contains("waits for site 3") && status.contains("or stop it"), "{status}");
+    disconnect_third(&mut sites);
+    run_among(&mut sites, &[0, 1], all_are_led);
+}
+
+#[test]
+fn an_upgraded_site_takes_no_shard_while_the_last_release_keeps_shard_0_below_the_floor() {
+    let mut sites = old_cluster(3);
+    // Site 2 is the preferred leader of shard 1, and site 1 that of shard 0.
+    sites.restart(1);
+    run_for(&mut sites, 5 * SECOND);
+    assert!(levels(&mut sites, 1).iter().all(|level| *level < Level::FLOOR));
+    let is_served = |sites: &mut Sites| leads(sites, 0, 1) || leads(sites, 2, 1);
+    assert!(is_served(&mut sites));
+    // If it is elected anyway, it gives the shard back.
+    sites.run_until(|sites| {
+        [0, 2].map(|site| sites.process(site).worker.shards[1].replica.transfer(2));
+        sites.process(1).worker.shards[1].replica.is_elected()
+    });
+    sites.run_until(is_served);
+    assert!(levels(&mut sites, 1).iter().all(|level| *level < Level::FLOOR));
+    sites.restart(0);
+    sites.run_until(|sites| leads(sites, 1, 1));
+    assert_eq!(levels(&mut sites, 1), [Level::FLOOR; 2]);
 }
 
 #[test]
 fn a_level_record_has_its_own_block_and_other_input_waits() {
     for count in [1, 3] {
-        let mut sites = led_by_first(count, OLD);
+        let mut sites = led_by_first(count, last_release());
         add_merchants(&mut sites);
         let before: Vec<_> = (0..2).map(|shard| sites.pay(shard, 20 + u64::from(shard))).collect();
         sites.push(0, before);
@@ -189,7 +235,7 @@ fn a_level_record_has_its_own_block_and_other_input_waits() {
                 && log_kinds(sites, 0).last().is_some_and(|block| block.contains('M'))
         });
         let kinds = log_kinds(&mut sites, 0);
-        let at = kinds.iter().position(|block| block.contains('L')).unwrap();
+        let at = kinds.iter().rposition(|block| block.contains('L')).unwrap();
         assert_eq!(kinds[at], "L", "{kinds:?}");
         assert!(kinds[..at].concat().contains('P') && kinds[at + 1..].concat().contains("MMM"));
         let responses = admin_responses(&mut sites);
@@ -201,7 +247,7 @@ fn a_level_record_has_its_own_block_and_other_input_waits() {
 fn a_busy_shard_waits_for_distant_sites_before_its_level_rises() {
     const ROUND_TRIP_US: u64 = 160_000;
     let mut sites = Sites::with(3, crate::init::testing::history, |setup| {
-        (setup.levels, setup.timing) = (OLD, crate::replica::Timing::of_round_trip(ROUND_TRIP_US));
+        (setup.levels, setup.timing) = (last_release(), crate::replica::Timing::of_round_trip(ROUND_TRIP_US));
     });
     make_first_lead(&mut sites);
     add_merchants(&mut sites);
@@ -220,7 +266,7 @@ fn a_busy_shard_waits_for_distant_sites_before_its_level_rises() {
 
 #[test]
 fn a_site_must_announce_its_level_again_after_reconnecting() {
-    let mut sites = led_by_first(3, OLD);
+    let mut sites = led_by_first(3, last_release());
     add_merchants(&mut sites);
     // Site 3 restarts with an older release.
     let route = |sites: &mut Sites| std::sync::Arc::clone(&sites.process(0).shared.cluster_view);
@@ -243,12 +289,12 @@ fn a_site_must_announce_its_level_again_after_reconnecting() {
 
 #[test]
 fn a_site_that_cannot_read_the_next_level_holds_it_up_and_is_named() {
-    let mut sites = Sites::new(3, OLD);
+    let mut sites = Sites::new(3, last_release());
     sites.old_version = Some(2);
     make_first_lead(&mut sites);
     add_merchants(&mut sites);
     let error = raise_level(&mut sites).unwrap_err();
-    assert!(error.contains("level 1 is in force") && error.contains("site 3"), "{error}");
+    assert!(error.contains("level 13 is in force") && error.contains("site 3"), "{error}");
     // Site 3 is upgraded, and announces its level when it connects.
     sites.old_version = None;
     sites.clock.set(sites.clock.get() + 11 * SECOND);

@@ -62,6 +62,7 @@ impl Sites {
             })
             .find(|(setup, _)| (0..2).all(|at| setup.keys.iter().any(|key| key.shard == at)))
             .unwrap();
+        (setup.levels, setup.upgrade_us) = (LevelSettings::default(), u64::MAX);
         change(&mut setup);
         let clock = Rc::new(Cell::new(0));
         let mut sites: Vec<Site> =

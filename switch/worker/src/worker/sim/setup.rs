@@ -66,9 +66,8 @@ pub(super) struct Shape {
     pub(super) varied: bool,
     /// The index in [`products`] of the product that every channel uses, if it is fixed.
     pub(super) product: Option<usize>,
-    /// A fixed format level (version of the log's records). With one, the log also has exactly
-    /// three shards.
-    pub(super) level: Option<Level>,
+    /// Whether the log has exactly three shards, and begins at the newest format level.
+    pub(super) is_fixed: bool,
     /// Whether logs are compacted, whatever the seed.
     pub(super) compacts: bool,
     /// Whether site 2 has twice the timeouts of the others.
@@ -97,7 +96,7 @@ impl Shape {
             quiet: false,
             varied: false,
             product: None,
-            level: None,
+            is_fixed: false,
             compacts: false,
             mixed_timeouts: false,
             priorities: &[],
@@ -106,21 +105,21 @@ impl Shape {
     }
 
     /// Turns off random faults and requests, so that only a test's own happen.
-    pub(super) fn steady(self, level: Level) -> Self {
-        Self { calm: true, quiet: true, level: Some(level), ..self }
+    pub(super) fn steady(self) -> Self {
+        Self { calm: true, quiet: true, is_fixed: true, ..self }
     }
 
     /// Gives the sites different timeouts, as during a rolling change of the configuration.
     pub(super) fn with_mixed_timeouts(self) -> Self {
-        Self { mixed_timeouts: true, level: Some(Level::NEWEST), ..self }
+        Self { mixed_timeouts: true, is_fixed: true, ..self }
     }
 
     pub(super) fn authorising(self) -> Self {
-        Self { authorises: true, level: Some(Level::NEWEST), ..self }
+        Self { authorises: true, is_fixed: true, ..self }
     }
 
     pub(super) fn sharing(self) -> Self {
-        Self { shares: true, level: Some(Level::NEWEST), ..self }
+        Self { shares: true, is_fixed: true, ..self }
     }
 
     pub(super) fn varied(self) -> Self {
@@ -231,6 +230,8 @@ pub(super) struct Setup {
     pub(super) archives: bool,
     pub(super) segment_bytes: u64,
     pub(super) levels: LevelSettings,
+    /// A site that starts from this time on has today's floor, whatever `levels` says.
+    pub(super) upgrade_us: u64,
     pub(super) recent_payments: u64,
     pub(super) shares: bool,
     pub(super) authorises: bool,
@@ -244,11 +245,8 @@ impl Setup {
     pub(super) fn new(shape: Shape, random: &mut Random) -> Self {
         let Shape { sites, voters, witness, flaw, one_way_us, timing, .. } = shape;
         let shards = random.between(1, 3) as u16;
-        let levels = levels(&mut random.fork());
-        let fixed = shape
-            .level
-            .map(|first| (3, LevelSettings { first, after_us: 0, ..Default::default() }));
-        let (shards, levels) = fixed.unwrap_or((shards, levels));
+        let (levels, upgrade_us) = levels(shape, &mut random.fork());
+        let shards = if shape.is_fixed { 3 } else { shards };
         let no_manual = random.percent(70);
         let delay_us = timing.lease_max_us() + LEASE_WAIT_US;
         let mut setup = Self {
@@ -284,6 +282,7 @@ impl Setup {
             archives: random.fork().percent(50),
             segment_bytes: 256 << 10,
             levels,
+            upgrade_us,
             recent_payments: random.fork().below(3),
         };
         // Other flaws are searched for without log compaction.
@@ -385,10 +384,6 @@ impl Setup {
                 }
             }
         }
-        if self.levels.after_us == 0 {
-            // Adapters need accounts, which the first format level lacks, and the level won't rise.
-            self.levels.first = Level::NEWEST;
-        }
     }
 
     /// Returns a channel's provider product, or `None` for a native channel.
@@ -482,7 +477,6 @@ impl Setup {
             refund_window_us: 86_400 * SECOND,
             reverse_window_us: 86_400 * SECOND,
             // A log that begins with markers must not depend on it, so late repeats outlast it.
-            tombstone_us: if self.levels.first == Level::NEWEST { 300 * MS } else { 600 * SECOND },
             expire_max_us: 86_400 * SECOND,
             outbox_max: 1_000,
             event_retry_us: 400 * MS,
@@ -539,11 +533,21 @@ impl Setup {
     }
 }
 
-/// Draws the log's initial format level, and whether and when the level rises.
-fn levels(random: &mut Random) -> LevelSettings {
-    let first = if random.percent(30) { Level::NEWEST } else { Level::FIRST };
-    let after_us = if random.percent(80) { random.between(1, 3 * SECOND) } else { 0 };
-    LevelSettings { first, after_us, ..Default::default() }
+/// Draws the sites' first settings for format levels, and when the sites are upgraded.
+fn levels(shape: Shape, random: &mut Random) -> (LevelSettings, u64) {
+    // Only the products that seeds draw make the same records at both levels.
+    if random.percent(60) || shape.is_fixed || shape.product.is_some() {
+        return (LevelSettings::default(), 0);
+    }
+    let after_us = if random.percent(30) { random.between(1, 3 * SECOND) } else { 0 };
+    (LevelSettings { after_us, ..last_release() }, random.below(3 * SECOND))
+}
+
+/// The settings with which a site acts as the last release does after its own upgrade: it can read
+/// the newest level, but leads at the one before.
+pub(super) fn last_release() -> LevelSettings {
+    let level = Level::known(Level::FLOOR.number() - 1).unwrap();
+    LevelSettings { floor: level, first: level, ..Default::default() }
 }
 
 /// Returns the products that a seed may pick. Agreements, and WeChat Pay's API v2 and global API,

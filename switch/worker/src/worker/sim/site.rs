@@ -132,7 +132,10 @@ impl Site {
             Rc::clone(&self.speed),
             Rc::clone(&self.disk_due_us),
         );
-        let settings = setup.worker(self.id);
+        let mut settings = setup.worker(self.id);
+        if clock.get() >= setup.upgrade_us {
+            (settings.levels.floor, settings.levels.first) = (Level::FLOOR, Level::NEWEST);
+        }
         let closed = match LockedLog::with_disk(disk, setup.log()) {
             Ok(closed) => closed,
             Err(LogError::Poisoned(_) | LogError::Disk(_)) => return false,

@@ -350,23 +350,6 @@ fn a_host_without_refunds_gets_none() {
     assert_eq!(world.order_reply(request).unwrap().code, Code::NoRoute);
 }
 
-#[test]
-fn a_leader_that_winds_down_starts_nothing_and_waits_for_committed_results() {
-    for is_refund in [false, true] {
-        let mut world = world();
-        world.paid("old", 100);
-        let open = if is_refund { refund(&mut world) } else { world.pay_until_sent("a", 100) };
-        world.engine.wind_down(true);
-        assert_eq!(world.pay_until_sent("b", 100).channel, 2);
-        assert_eq!(refund_code(&mut world, "old", "r", 1), Code::ChannelUnavailable);
-        assert!(world.engine.awaits_host());
-        world.respond_uncommitted(&open, Success);
-        assert!(world.engine.awaits_host(), "the result could still be lost");
-        world.run_until_idle();
-        assert!(!world.engine.awaits_host());
-    }
-}
-
 /// Pays "a", then restores at the start of an hour and releases the channel at once.
 fn restored() -> (World, Send) {
     let mut world = world();

@@ -14,7 +14,7 @@ pub(super) const SPREAD: [u8; 3] = [1, 2, 3];
 
 /// Returns the parameters of three sites without random faults or requests.
 pub(super) fn steady() -> Shape {
-    Shape::of(3).steady(Level::NEWEST)
+    Shape::of(3).steady()
 }
 
 /// Plays a scenario for some seeds, each followed by the usual final checks. One such run costs as
@@ -116,7 +116,7 @@ fn payments_continue_when_all_links_are_slow() {
 #[ignore = "slow: .ci/run tests"]
 fn leaders_are_elected_over_slow_links() {
     let blackout = Fault::Blackout { tear: Tear::Nothing, down_us: SECOND };
-    let five = Shape::of(5).steady(Level::NEWEST);
+    let five = Shape::of(5).steady();
     let cut = cut(LONG_FAULT_US);
     for (shape, fault) in [(steady(), blackout), (steady().with_witness(), cut), (five, cut)] {
         play(shape, |cluster| {

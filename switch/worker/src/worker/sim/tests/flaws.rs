@@ -92,7 +92,7 @@ fn a_forwarded_copy_that_executes_after_its_rejection_is_found() {
 #[test]
 fn a_read_without_barrier_is_found() {
     let flaw = Flaw::Rule(Mutation::ReadWithoutBarrier);
-    let sound = Shape::of(3).steady(Level::NEWEST);
+    let sound = Shape::of(3).steady();
     search(flaw, &["4:", "6:"], |seed| {
         Cluster::new(seed, sound, false).query_a_replaced_leader();
         violation(|| Cluster::new(seed, sound.with(flaw), false).query_a_replaced_leader()).err()
@@ -191,7 +191,7 @@ fn a_payment_that_leaves_memory_before_its_newest_state_is_stored_is_found() {
 fn a_refund_that_does_not_wait_for_an_outcome_is_found() {
     let by = ["4:", "6:", "8:", "9:", "16-18:", "20:", "block", "state of shard"];
     let (flaw, shape) =
-        (Flaw::Rule(Mutation::RefundsDoNotWait), Shape::of(3).steady(Level::NEWEST));
+        (Flaw::Rule(Mutation::RefundsDoNotWait), Shape::of(3).steady());
     let race = |seed, shape| {
         violation(|| {
             let mut cluster = Cluster::new(seed, shape, false);
@@ -231,7 +231,7 @@ fn an_order_that_is_closed_while_its_offer_still_works_is_found() {
 #[test]
 fn a_double_refund_after_a_stale_response_is_found() {
     let flaw = Flaw::Rule(Mutation::StaleQueryShowsCharge);
-    let sound = Shape::of(3).steady(Level::NEWEST);
+    let sound = Shape::of(3).steady();
     search(flaw, &["8:"], |seed| {
         Cluster::new(seed, sound, false).overtake_a_query();
         violation(|| Cluster::new(seed, sound.with(flaw), false).overtake_a_query()).err()

@@ -49,14 +49,11 @@ fn search() {
 /// The same clusters, in which every channel delays its charges.
 mod delayed {
     use super::*;
-    use crate::engine::Level;
 
     fn shape(seed: u64) -> Shape {
         let (_, shape) = super::shape(seed);
         let product = products().position(|it| it.delays_charges());
-        // Half of the seeds begin at the newest level, because older ones reject these charges.
-        let level = shape.level.or(seed.is_multiple_of(2).then_some(Level::NEWEST));
-        Shape { product, level, authorises: false, shares: false, ..shape }
+        Shape { product, authorises: false, shares: false, ..shape }
     }
 
     #[test]
