@@ -22,9 +22,8 @@ pub struct Positions {
     pub newest_restore: u64,
     /// Identifies the key-encryption key; `None` if it does not decrypt the merchants' keys.
     pub kek_check: Option<String>,
-    /// The format level of shard 0. Version 0.4.0 omits it.
-    #[serde(default)]
-    pub level: Option<u16>,
+    /// The format level of shard 0.
+    pub level: u16,
     /// By shard.
     pub shards: Vec<ShardPosition>,
 }

@@ -9,7 +9,6 @@ use crate::admin::cluster::backup::{POSITIONS, Positions, rows_path};
 use crate::backup::{Error, RowQuery, Site, Snapshot};
 use crate::clock;
 use crate::config::Config;
-use crate::engine::Level;
 
 /// How long a backup waits for elections, and for its site to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
@@ -62,7 +61,6 @@ impl Site for RunningSite {
         Ok(Snapshot {
             time_ms,
             newest_restore: own.newest_restore,
-            level: own.level.and_then(Level::known).unwrap_or(Level::FIRST),
             positions: own.shards.iter().map(|shard| shard.applied).collect(),
             kek_check: own.kek_check.ok_or_else(wrong_key)?,
         })
@@ -153,7 +151,7 @@ mod tests {
     fn at(index: u64, committed: Option<u64>) -> Positions {
         let mut shards = vec![ShardPosition { applied: Default::default(), leader: 2, committed }];
         shards[0].applied.index = index;
-        Positions { cluster: 1, newest_restore: 0, kek_check: None, level: None, shards }
+        Positions { cluster: 1, newest_restore: 0, kek_check: None, level: 14, shards }
     }
 
     #[test]

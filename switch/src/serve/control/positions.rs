@@ -24,7 +24,7 @@ impl NodeControl {
                 shards.push(read_position(&engines, shard).await.ok_or(ControlError::Busy)?);
             }
             let newest_restore = engines.read(0, Engine::newest_restore).await?;
-            let level = Some(engines.read(0, Engine::level).await?.number());
+            let level = engines.read(0, Engine::level).await?.number();
             Ok(Positions { cluster, newest_restore, kek_check, level, shards })
         })
     }

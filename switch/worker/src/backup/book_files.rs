@@ -90,7 +90,7 @@ fn copy_file(
     version: FileVersion,
     known: Option<&BookFile>,
 ) -> Result<BookFile, Error> {
-    if let Some(file) = repository.writes_format_2().then(|| growing::read(name, path)).flatten() {
+    if let Some(file) = growing::read(name, path) {
         let (parts, increments) = growing::copy(repository, &file, known)?;
         return Ok(BookFile { version, parts, increments: Some(increments) });
     }

@@ -15,7 +15,7 @@ use super::repository::{OBJECT_BYTES, Repository, put_item};
 use super::rows::RowQuery;
 use super::{Error, blocks, book_files, rows};
 use crate::config::Config;
-use crate::engine::{Engine, Level};
+use crate::engine::Engine;
 use crate::worker::{WorkerSettings, newest_checkpoint};
 
 /// The most attempts to reach the site's position. Retries are faster, as they keep the copied
@@ -52,8 +52,6 @@ pub struct Snapshot {
     pub newest_restore: u64,
     /// Identifies the site's key-encryption key.
     pub kek_check: String,
-    /// The format level of shard 0.
-    pub level: Level,
     /// The last applied block of each shard.
     pub positions: Vec<Position>,
 }
@@ -89,11 +87,8 @@ pub fn create(config: &Config, site: &dyn Site, dir: &Path) -> Result<CreatedBac
     let mut manifest = job.previous(&snapshot)?;
     job.check_origin(&manifest, &snapshot)?;
     job.repository.check_complete(&manifest)?;
-    if snapshot.level.indexes_backups() || manifest.index.is_some() {
-        manifest.index = Some(Vec::new());
-        job.repository.begin(manifest.number + 1);
-        job.repository.allow_reuse(&std::mem::take(&mut manifest.pages));
-    }
+    job.repository.begin(manifest.number + 1);
+    job.repository.allow_reuse(&std::mem::take(&mut manifest.pages));
     manifest.channels = config.channels.iter().map(|channel| channel.name.clone()).collect();
     manifest.books = match &config.books {
         Some(books) => book_files::copy(&job.repository, &books.dir, &manifest.books)?,

@@ -13,7 +13,7 @@ use crate::replica::Base;
 /// A file's length and modification time (seconds, nanoseconds). Manifests store it as an array.
 pub(super) type FileVersion = (u64, i64, i64);
 
-/// The newest backup format. Continuous backups, and those of a log below format level 10, use 1.
+/// The format of full backups. Tails have no index and use 1, as did full backups before 0.5.0.
 const FORMAT: u32 = 2;
 const PREFIX: &str = "{\"sha256\":\"";
 const INFIX: &str = "\",\"backup\":";

@@ -44,7 +44,7 @@ pub(super) struct Repository {
     /// The size of the objects that this process has added.
     added_bytes: Cell<u64>,
     /// See [`Self::begin`].
-    salt: Option<u64>,
+    salt: u64,
     /// Objects of the previous backup, by the hash of their content.
     reusable: RefCell<HashMap<Sha, Object>>,
     _lock: Option<File>,
@@ -54,7 +54,7 @@ impl Repository {
     /// Readers take no lock: the medium may be read-only, and a backup must not wait for them.
     pub(super) fn reader(dir: &Path) -> Self {
         let (added, reusable) = Default::default();
-        Self { dir: dir.to_owned(), added_bytes: added, salt: None, reusable, _lock: None }
+        Self { dir: dir.to_owned(), added_bytes: added, salt: 0, reusable, _lock: None }
     }
 
     pub(super) fn writer(dir: &Path) -> Result<Self, Error> {
@@ -67,15 +67,11 @@ impl Repository {
         Ok(Self { _lock: Some(super::lock(dir)?), ..Self::reader(dir) })
     }
 
-    /// Begins a backup of format 2, the newest. The backup's number is appended to each new object,
-    /// and so changes its hash. A name that one backup has dropped thus never returns, even if the
-    /// content does. Pruning a remote relies on that.
+    /// Begins a backup. Its number is appended to each new object, and so changes its hash. A name
+    /// that one backup has dropped thus never returns, even if the content does. Pruning a remote
+    /// relies on that.
     pub(super) fn begin(&mut self, number: u64) {
-        self.salt = Some(number);
-    }
-
-    pub(super) fn writes_format_2(&self) -> bool {
-        self.salt.is_some()
+        self.salt = number;
     }
 
     /// Lets [`Store::put`] return these objects, **which the previous backup must list**.
@@ -158,13 +154,9 @@ impl Repository {
 
     /// Completes a backup.
     pub(super) fn commit(&self, manifest: &Manifest) -> Result<(), Error> {
-        let root = manifest
-            .index
-            .as_ref()
-            .map(|_| index::pack(self, manifest, index::PAGE_ENTRIES))
-            .transpose()?;
+        let root = index::pack(self, manifest, index::PAGE_ENTRIES)?;
         sync(&self.dir.join("objects"))?;
-        let bytes = root.as_ref().unwrap_or(manifest).encode().map_err(Error::unavailable)?;
+        let bytes = root.encode().map_err(Error::unavailable)?;
         write_file(&self.manifest_path(manifest.number), &bytes)?;
         self.manifest(manifest.number).map(drop)
     }
@@ -199,11 +191,9 @@ impl Store for Repository {
         if let Some(object) = self.reusable.borrow().get(&Sha::of(content)) {
             return Ok(*object);
         }
-        let (mut object, mut bytes) = compress(content).map_err(Error::io(&self.dir))?;
-        if let Some(salt) = self.salt {
-            bytes.extend([SKIPPED_FRAME, salt.to_le_bytes()].as_flattened());
-            object = Object { sha256: Sha::of(&bytes), bytes: bytes.len() as u64 };
-        }
+        let mut bytes = zstd::bulk::compress(content, ZSTD_LEVEL).map_err(Error::io(&self.dir))?;
+        bytes.extend([SKIPPED_FRAME, self.salt.to_le_bytes()].as_flattened());
+        let object = Object { sha256: Sha::of(&bytes), bytes: bytes.len() as u64 };
         let path = self.object_path(&object);
         if self.compressed(&object).is_ok() {
             // The object exists, but the backup that wrote it may have been killed before syncing

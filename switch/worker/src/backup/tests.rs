@@ -16,7 +16,7 @@ use super::repository::{MANIFESTS_KEPT, Repository, Store};
 use super::*;
 use crate::bookkeeper::tests::scene::{self, Scene};
 use crate::config::{Config, HISTORY};
-use crate::engine::{Engine, Level, Now, Outputs};
+use crate::engine::{Engine, Now, Outputs};
 use crate::init::testing::Cluster;
 use crate::worker::{WorkerSettings, newest_checkpoint};
 
@@ -46,7 +46,6 @@ struct Fixture {
     blocks: Vec<Vec<u8>>,
     dir: tempfile::TempDir,
     newest_restore: u64,
-    level: Level,
     /// The simulated time of the log's start. Each block adds a millisecond.
     start_ms: u64,
     /// A hook that gets the remaining blocks when the backup first requests rows.
@@ -62,7 +61,6 @@ impl Site for Fixture {
             time_ms: self.start_ms + self.applied() as u64,
             newest_restore,
             kek_check: "kek".into(),
-            level: self.level,
             positions,
         })
     }
@@ -100,7 +98,6 @@ impl Fixture {
             blocks,
             dir,
             newest_restore: 0,
-            level: Level::NEWEST,
             start_ms: 0,
             interruption: meanwhile,
             _cluster: cluster,

@@ -138,18 +138,28 @@ impl Fixture {
         let mut writer = TailWriter::open(fixture.dir.path()).unwrap();
         for day in 1..=6 {
             fixture.start_ms = day as u64 * DAY_MS;
-            fixture.level = if day == 1 { Level::RESTORE_WINDOWS } else { Level::NEWEST };
             fixture.checkpoint_if_advanced(day);
             // Each day drops a file, and adds some that stay.
             put(&fixture.books_file("lost/today"), &vec![b'a'; day]);
             (0..2).for_each(|n| {
                 put(&fixture.books_file(&format!("lost/{day}-{n}")), &[n, day as u8])
             });
-            fixture.ship(bucket, FOLDER).unwrap();
+            match day {
+                1 => fixture.ship_format_1(bucket),
+                _ => drop(fixture.ship(bucket, FOLDER).unwrap()),
+            }
             fixture.write_tail(&mut writer, day + 1);
             writer.ship(bucket).unwrap();
         }
         fixture
+    }
+
+    /// Ships a backup whose manifest has no index, like those that earlier releases have left.
+    fn ship_format_1(&self, bucket: &Bucket) {
+        let (number, repository) = (self.back_up().unwrap().number, self.repository());
+        let plain = Manifest { index: None, ..repository.manifest(number).unwrap() };
+        write_file(&repository.manifest_path(number), &plain.encode().unwrap()).unwrap();
+        ship(self.dir.path(), number, bucket, FOLDER, &|_| {}).unwrap();
     }
 
     fn checkpoint_if_advanced(&self, eighths: usize) {
@@ -300,19 +310,12 @@ fn content_that_returns_survives_a_stalled_upload_and_a_stalled_pruning() {
 }
 
 #[test]
-fn a_folder_is_not_pruned_while_its_uploader_can_reuse_any_object() {
-    let (bucket, mut fixture) = (Bucket::new(), Fixture::new(0));
-    fixture.level = Level::RESTORE_WINDOWS;
+fn a_folder_is_not_pruned_while_its_newest_backup_has_format_1() {
+    let (bucket, fixture) = (Bucket::new(), Fixture::new(0));
     fixture.advance(2);
-    for content in ["a", "bb", "ccc", "dddd", "a"] {
-        put(&fixture.books_file("lost/today"), content.as_bytes());
-        fixture.ship(&bucket, FOLDER).unwrap();
-    }
-    let repository = Repository::reader(&bucket.folder());
-    let [first, last] =
-        [1, 5].map(|it| repository.manifest(it).unwrap().books["lost/today"].parts[0]);
-    assert_eq!(first, last);
-    assert!(fs::read_to_string(repository.manifest_path(5)).unwrap().contains("\"format\":1,"));
+    (0..5).for_each(|_| fixture.ship_format_1(&bucket));
+    let newest = Repository::reader(&bucket.folder()).manifest_path(5);
+    assert!(fs::read_to_string(newest).unwrap().contains("\"format\":1,"));
     assert_eq!(prune_days(&bucket, 0).unwrap(), None);
 }
 
@@ -330,7 +333,7 @@ fn a_tail_that_is_ahead_in_only_one_shard_is_kept_and_fetched() {
     for shards in [[(0, 1), (0, 1)], [(1, 3), (1, 6)], [(3, 9), (6, 9)]] {
         Tail::create(&dir).unwrap().commit(&dir, &manifest(shards)).unwrap();
     }
-    let full = Manifest { number: 1, index: Some(Vec::new()), ..manifest([(0, 5), (0, 5)]) };
+    let full = Manifest { number: 1, ..manifest([(0, 5), (0, 5)]) };
     Repository::writer(&dir).unwrap().commit(&full).unwrap();
     assert_eq!(prune_days(&bucket, 0).unwrap().unwrap().deleted, [0, 0, 1]);
     let copy = tempfile::tempdir().unwrap();

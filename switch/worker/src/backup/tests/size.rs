@@ -86,55 +86,45 @@ fn restored_file(fixture: &Fixture, name: &str) -> Vec<u8> {
 
 #[test]
 fn a_growing_file_of_the_books_costs_only_its_new_records() {
-    let [plain, increments] = [Level::RESTORE_WINDOWS, Level::NEWEST].map(|level| {
-        let (mut fixture, bucket) = (Fixture::new(0), Bucket::new());
-        fixture.level = level;
-        fixture.advance(8);
-        let sample = sample_record(&fixture);
-        let name = FileName { day: sample.day(), shard: 0, part: Part::Block(1) };
-        let (path, mut file) = (format!("lines/{name}"), GrowingFile::new(name));
-        let write = |file: &GrowingFile| {
-            put(&fixture.books_file(&path), &file.encode());
-            fixture.ship(&bucket, "a").unwrap();
-            bucket.uploaded()
-        };
-        let assert_restored = |file: &GrowingFile| {
-            let restored =
-                GrowingFile::decode(name, restored_file(&fixture, &path).into()).unwrap();
-            let [mut found, mut expected] =
-                [&restored, file].map(|it| Vec::from_iter(it.records()));
-            [&mut found, &mut expected].into_iter().for_each(|it| it.sort_by_key(|it| it.block));
-            assert!(found == expected, "{} of {} records", found.len(), expected.len());
-        };
-        let record = |n: usize| {
-            let account = Some(noise(n).to_string().into());
-            BookRecord { account, block: Some(n as u64), ..sample.clone() }
-        };
-        let bytes = Vec::from_iter((0..10).map(|round| {
-            file.extend(&Vec::from_iter((round * 500..(round + 1) * 500).map(record)));
-            write(&file)
-        }));
-        assert_restored(&file);
+    let (fixture, bucket) = (Fixture::new(0), Bucket::new());
+    fixture.advance(8);
+    let sample = sample_record(&fixture);
+    let name = FileName { day: sample.day(), shard: 0, part: Part::Block(1) };
+    let (path, mut file) = (format!("lines/{name}"), GrowingFile::new(name));
+    let write = |file: &GrowingFile| {
+        put(&fixture.books_file(&path), &file.encode());
+        fixture.ship(&bucket, "a").unwrap();
+        bucket.uploaded()
+    };
+    let assert_restored = |file: &GrowingFile| {
+        let restored = GrowingFile::decode(name, restored_file(&fixture, &path).into()).unwrap();
+        let [mut found, mut expected] = [&restored, file].map(|it| Vec::from_iter(it.records()));
+        [&mut found, &mut expected].into_iter().for_each(|it| it.sort_by_key(|it| it.block));
+        assert!(found == expected, "{} of {} records", found.len(), expected.len());
+    };
+    let record = |n: usize| {
+        let account = Some(noise(n).to_string().into());
+        BookRecord { account, block: Some(n as u64), ..sample.clone() }
+    };
+    let bytes = Vec::from_iter((0..10).map(|round| {
+        file.extend(&Vec::from_iter((round * 500..(round + 1) * 500).map(record)));
+        write(&file)
+    }));
+    assert_restored(&file);
 
-        // A repair of the books rewrites the file with other records, and the backup must follow.
-        file = GrowingFile::new(name);
-        file.extend(&Vec::from_iter((100..5_500).map(record)));
-        write(&file);
-        assert_restored(&file);
-        // The seal (the finished file's signature) appears without a further write. It signs the
-        // exact bytes, so the next backup must store the whole file instead of increments.
-        let seal = format!("lines/day={}/_{}.jws", name.day, name.file());
-        put(&fixture.books_file(&seal), b"seal");
-        fixture.back_up().unwrap();
-        assert!(fixture.repository().manifest(12).unwrap().books[&path].increments.is_none());
-        assert!(restored_file(&fixture, &path) == file.encode());
-        println!("level {}: {bytes:?}", level.number());
-        (bytes[1], bytes[9])
-    });
-    assert!(
-        plain.1 > 3 * plain.0 && increments.1 < increments.0 * 5 / 4,
-        "{plain:?} {increments:?}"
-    );
+    // A repair of the books rewrites the file with other records, and the backup must follow.
+    file = GrowingFile::new(name);
+    file.extend(&Vec::from_iter((100..5_500).map(record)));
+    write(&file);
+    assert_restored(&file);
+    // The seal (the finished file's signature) appears without a further write. It signs the
+    // exact bytes, so the next backup must store the whole file instead of increments.
+    let seal = format!("lines/day={}/_{}.jws", name.day, name.file());
+    put(&fixture.books_file(&seal), b"seal");
+    fixture.back_up().unwrap();
+    assert!(fixture.repository().manifest(12).unwrap().books[&path].increments.is_none());
+    assert!(restored_file(&fixture, &path) == file.encode());
+    assert!(bytes[9] < bytes[1] * 5 / 4, "{bytes:?}");
 }
 
 #[test]
