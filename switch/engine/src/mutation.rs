@@ -28,8 +28,6 @@ pub enum Mutation {
     SendWithoutLease,
     /// A leader on slow links keeps its shards and accepts payments.
     LeadsWithoutLease,
-    /// A lease is extended beyond what the successor allows for.
-    LeaseOutlivesPromise,
     /// A replica leads before it has applied all earlier records.
     LeadsTooEarly,
     /// A payment leaves memory before the history has its newest state.

@@ -84,15 +84,15 @@ impl ElectionClock {
 }
 
 impl Replica {
-    /// Extends the timeouts to fit the round trips. `extends_lease` extends the lease too, which is
-    /// safe only if every possible successor allows for [`Timing::lease_max_us`].
-    pub fn set_distances(&mut self, distances: &Distances, extends_lease: bool) {
+    /// Extends the timeouts and the lease to fit the round trips. That is safe, because every
+    /// successor allows for [`Timing::lease_max_us`].
+    pub fn set_distances(&mut self, distances: &Distances) {
         let timing = self.config.timing;
         let majority_us = distances.to_majority(self.config.site, &self.members).unwrap_or(0);
         let awaited_us = distances.to(self.awaited_site()).unwrap_or(0);
         self.election_clock.extended_us =
             timing.extended_for(majority_us.max(awaited_us)).election_us();
-        let lease_us = timing.extended_for(if extends_lease { majority_us } else { 0 }).lease_us();
+        let lease_us = timing.extended_for(majority_us).lease_us();
         self.lease.set_length(lease_us);
         self.too_far_for_lease = u64::from(majority_us) >= lease_us;
         let farthest_us = sites(self.candidates()).filter_map(|site| distances.to(site)).max();
@@ -151,6 +151,6 @@ mod tests {
                 );
             }
         }
-        assert_eq!(Timing::default().lease_max_us(), 1_440_000, "fixed by format level 8");
+        assert_eq!(Timing::default().lease_max_us(), 1_440_000, "only a format level may raise it");
     }
 }

@@ -23,8 +23,6 @@ pub struct Backups {
     pub own: Option<Ages>,
     /// Each other site's last report, and the monotonic time of its arrival.
     pub reports: BTreeMap<u8, (Ages, u64)>,
-    /// Whether all sites run a version that reports.
-    pub is_exchanged: bool,
 }
 
 impl Backups {

@@ -6,7 +6,7 @@
 //! dropped message, and a slow site must not take memory.
 
 use std::sync::atomic::{
-    AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
+    AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering,
 };
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,7 +16,6 @@ use tokio::sync::Notify;
 use super::reach::{Path, Table};
 use crate::clock;
 use crate::config::PerSite;
-use crate::engine::Level;
 use crate::queues::pings::Pings;
 
 /// The most queued packets of one kind to one site. Further ones are dropped.
@@ -290,8 +289,6 @@ pub struct ClusterView {
     /// Per shard: the term that this site is handing over, or has handed over, or 0.
     handed_over: Vec<AtomicU64>,
     forwarding: AtomicBool,
-    level: AtomicU16,
-    mixed_timing: AtomicBool,
     pub leaders_changed: Notify,
     changes: AtomicU64,
     /// Sites whose process has ended since the last `take_gone`, a bit each.
@@ -316,8 +313,6 @@ impl ClusterView {
             gate_exits: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             handed_over: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             forwarding: AtomicBool::new(false),
-            level: AtomicU16::new(Level::FIRST.number()),
-            mixed_timing: AtomicBool::new(false),
             leaders_changed: Notify::new(),
             changes: AtomicU64::new(0),
             gone: AtomicU64::new(0),
@@ -419,29 +414,6 @@ impl ClusterView {
     /// Who reaches whom, as the worker last published it.
     pub fn reach(&self) -> Arc<Table> {
         Arc::clone(&self.reach.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    /// Reports the format level of one of this site's shards.
-    pub fn publish_level(&self, level: Level) {
-        if level > self.level() {
-            self.level.store(level.number(), Ordering::Relaxed);
-        }
-    }
-
-    /// The highest format level that this site has applied. Every member supports it.
-    pub fn level(&self) -> Level {
-        Level::known(self.level.load(Ordering::Relaxed)).unwrap_or(Level::FIRST)
-    }
-
-    /// Records that the cluster has reached a format level at which the sites' timeouts may differ.
-    pub fn allow_mixed_timing(&self) {
-        if !self.allows_mixed_timing() {
-            self.mixed_timing.store(true, Ordering::Relaxed);
-        }
-    }
-
-    pub fn allows_mixed_timing(&self) -> bool {
-        self.mixed_timing.load(Ordering::Relaxed)
     }
 
     /// Reports the sites that a forced quorum has removed, a bit per site ID.

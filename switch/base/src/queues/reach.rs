@@ -41,15 +41,12 @@ pub struct Row {
     pub gateways: u16,
     /// Whether any of them comes from another machine.
     pub has_remote_gateway: bool,
-    /// `None`: the site runs version 0.3.
-    pub health: Option<Health>,
+    pub health: Health,
 }
 
 /// What a site would fail to serve as a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
-    /// Whether the site is in contact with a voter that reports no health. Others may not be.
-    pub sees_older_voter: bool,
     /// The shards with an account for which it has no confirmed keys.
     pub shards_without_keys: BTreeSet<u16>,
     /// Failure rates in percent. Healthy targets are absent.

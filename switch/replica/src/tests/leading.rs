@@ -372,7 +372,7 @@ fn entries_in_transit_on_slow_links_do_not_prevent_a_handover() {
         for site in [2, 3] {
             distances.set(site, Some(round_trip_us));
         }
-        leader.set_distances(&distances, true);
+        leader.set_distances(&distances);
         // A busy shard proposes this many blocks in 300 ms.
         for _ in 0..660 {
             leader.propose(b"pay".to_vec()).unwrap();

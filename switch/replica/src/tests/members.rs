@@ -673,7 +673,7 @@ fn with_entries_in_transit(round_trips_ms: [u32; 3]) -> Cluster {
     let (mut cluster, mut distances) = (Cluster::with_learner(), Distances::default());
     (2..).zip(round_trips_ms).for_each(|(site, ms)| distances.set(site, Some(ms * 1_000)));
     let leader = &mut cluster.site(1).replica;
-    leader.set_distances(&distances, true);
+    leader.set_distances(&distances);
     for _ in 0..660 {
         leader.propose(b"pay".to_vec()).unwrap();
     }

@@ -44,8 +44,8 @@ impl AgeMonitor {
         let Ok(mut backups) = metrics.backups.lock() else { return };
         let succeeded = full.as_ref().filter(|stamp| stamp.len() > 0);
         backups.own = Some(Ages { full_s: succeeded.map(age_s), tail_s: tail.as_ref().map(age_s) });
-        let has_reports = backups.is_exchanged
-            && (backups.reports.len() + 1 >= self.sites || self.started.elapsed() > REPORTS_WAIT);
+        let has_reports =
+            backups.reports.len() + 1 >= self.sites || self.started.elapsed() > REPORTS_WAIT;
         let log = log.filter(|_| self.expects_backups && has_reports);
         let without_backup_s = full.iter().chain(&log).map(age_s).max();
         let newest = backups.newest(clock::mono_us());

@@ -5,7 +5,6 @@
 //! the worker skips one rather than wait for the metrics' lock.
 
 use super::Shared;
-use super::shard::Shard;
 use crate::engine::Now;
 use crate::metrics::backups::Ages;
 use crate::queues::cluster_view::Urgency;
@@ -20,15 +19,14 @@ pub(super) struct Reporter {
 }
 
 impl Reporter {
-    pub(super) fn run(&mut self, shards: &[Shard], shared: &Shared, now: Now) {
+    pub(super) fn run(&mut self, shared: &Shared, now: Now) {
         if now.mono_us < self.due_us {
             return;
         }
         self.due_us = now.mono_us + SEND_EVERY_US;
-        let Ok(mut backups) = shared.metrics.backups.try_lock() else { return };
-        backups.is_exchanged =
-            shards.first().is_some_and(|shard| shard.engine.level().shares_backup_ages());
-        let Some(own) = backups.own.filter(|_| backups.is_exchanged) else { return };
+        let Some(own) = shared.metrics.backups.try_lock().ok().and_then(|it| it.own) else {
+            return;
+        };
         let cluster = &shared.cluster_view;
         let routes = cluster.others().filter_map(|site| cluster.route(site));
         for route in routes.filter(|route| route.is_up()) {

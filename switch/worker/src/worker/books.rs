@@ -78,7 +78,7 @@ impl<D: Disk> Worker<D> {
         }
         feed.due_us = now.mono_us + DELIVERY_EVERY_US;
         let (current, shards) = (feed.horizon.update(&self.shards, now), &mut self.shards);
-        let watermark_ms = self.watermark.ms(shards, current);
+        let watermark_ms = self.watermark.ms();
         let dropped = match feed.queue.try_lock_for(bytes) {
             Some(mut queue) => queue.deliver(|it| {
                 fill_delivery(it, shards, &self.log.stats(), now, current, watermark_ms)
@@ -96,7 +96,7 @@ impl<D: Disk> Worker<D> {
     pub(super) fn deliver_last_blocks(&mut self, now: Now) {
         let Some(feed) = &mut self.books else { return };
         let current = feed.horizon.update(&self.shards, now);
-        let watermark_ms = self.watermark.ms(&self.shards, current);
+        let watermark_ms = self.watermark.ms();
         feed.queue.lock().deliver(|it| {
             fill_delivery(it, &mut self.shards, &self.log.stats(), now, current, watermark_ms)
         });

@@ -220,9 +220,6 @@ pub(super) fn handle(shard: &mut Shard, item: &Item, arena: &[u8], now: Now) {
     debug_assert!(handled.is_ok());
     if shard.out.replies.len() > before {
         hold_response(shard, item);
-        if let Some(origin) = item.origin() {
-            shard.hold_for_next_leader(origin, now);
-        }
     }
 }
 

@@ -574,7 +574,7 @@ impl<D: Disk> Worker<D> {
             more_to_evict |=
                 shard.engine.evict(self.settings.recent_payments, EVICTED_PER_TURN, now);
         }
-        self.backup_ages.run(&self.shards, &self.shared, now);
+        self.backup_ages.run(&self.shared, now);
         self.release_log(now)?;
         self.watermark.run(&mut self.shards, &self.shared.cluster_view, now);
         self.deliver_blocks(now);
@@ -801,7 +801,6 @@ impl<D: Disk> Worker<D> {
             self.peer_outbox.add(shard.replica.shard(), &mut shard.raft_out.messages);
             let (id, term) = (shard.replica.shard(), shard.replica.term());
             let leader = shard.replica.leader() as u8;
-            self.shared.cluster_view.publish_level(shard.engine.level());
             let changed = self.shared.cluster_view.publish_leader(id, term, leader);
             if changed && leader == self.shared.cluster_view.site() {
                 // The new leader is published before its merchants reach the network thread. This

@@ -339,7 +339,6 @@ impl Shard {
         reads.extend(self.reads.waiting.drain(..).flat_map(|(_, items)| items));
         self.reject_all(reads);
         self.reject_parked();
-        self.end_wind_down();
         self.end_pause(now);
         Ok(())
     }

@@ -74,16 +74,8 @@ impl Watermark {
         self.sites.resize_with(sites.into(), Site::default);
     }
 
-    /// Returns the watermark. This site has applied all that was committed by `current`.
-    pub(super) fn ms(&self, shards: &[Shard], current: Option<Now>) -> u64 {
-        if self.sites.len() == 1 || exchanges_promises(shards) {
-            return self.ms;
-        }
-        // In a log of an older format, sites exchange no promises. So this site uses its own, and
-        // `SKEW_MAX_MS` must allow for the other leaders' commit delay as well as their clocks.
-        let own_ms = self.sites.iter().map(|site| site.promised_ms).max().unwrap_or(0);
-        let current_ms = current.map_or(0, |current| current.wall_us / 1000);
-        self.ms.max(own_ms.min(current_ms).saturating_sub(SKEW_MAX_MS))
+    pub(super) fn ms(&self) -> u64 {
+        self.ms
     }
 
     /// Handles another site's promise. Returns `None` if it is malformed.
@@ -127,7 +119,7 @@ impl Watermark {
             term: replica.term(),
             index: replica.leads().then(|| replica.last()),
         }));
-        if now.mono_us >= self.send_due_us && exchanges_promises(shards) {
+        if now.mono_us >= self.send_due_us {
             self.send_due_us = now.mono_us + SEND_EVERY_US;
             let routes = cluster.others().filter_map(|site| cluster.route(site));
             for route in routes.filter(|route| route.is_up()) {
@@ -184,10 +176,6 @@ fn status(site: u64, Shard { replica, engine, .. }: &Shard, end: &LogEnd) -> Sta
         // The site may have stepped down or restarted, and its last blocks may still commit.
         None => Status::Void,
     }
-}
-
-fn exchanges_promises(shards: &[Shard]) -> bool {
-    shards.first().is_some_and(|shard| shard.engine.level().shares_watermarks())
 }
 
 #[cfg(test)]

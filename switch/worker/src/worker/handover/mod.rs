@@ -8,19 +8,17 @@
 mod expected;
 mod outstanding;
 mod packet;
-mod wind_down;
 
 use storage::disk::Disk;
 
 use super::Worker;
 use super::shard::Shard;
-use crate::engine::{Input, Level, Now};
+use crate::engine::{Input, Now};
 use crate::queues::cluster_view::{ClusterView, Urgency};
 use crate::queues::exchange::Item;
 use expected::Expected;
 use outstanding::Outstanding;
 pub(super) use packet::is_handover;
-use wind_down::WindDown;
 
 /// A leader that cannot commit or send for this long transfers the shard regardless.
 const DRAIN_MAX_US: u64 = 1_000_000;
@@ -46,7 +44,6 @@ pub(super) struct Handover {
     pause: Option<Pause>,
     /// Inputs other than requests that arrived during the pause.
     held: Vec<Input<'static>>,
-    wind_down: Option<WindDown>,
     /// The term in which this site last led.
     term: u64,
     /// The count of provider requests sent to the lease gate. `passed` of them have left it.
@@ -130,9 +127,8 @@ impl Shard {
         self.out.sends.is_empty() && self.handover.passed == self.handover.released
     }
 
-    fn begin_pause(&mut self, upgraded: impl Fn() -> u64, now: Now) {
-        let Some(to) = self.replica.planned_target() else { return self.cancel_wind_down() };
-        if upgraded() >> to & 1 == 1 || self.wind_down(now) {
+    fn begin_pause(&mut self, now: Now) {
+        if self.replica.planned_target().is_some() {
             self.handover.pause = Some(Pause::Draining { until_us: now.mono_us + DRAIN_MAX_US });
         }
     }
@@ -169,11 +165,10 @@ impl Shard {
     }
 
     /// Reports to every site, including this one: any of them may lead when a response arrives.
-    fn report_requests(&mut self, view: &ClusterView, upgraded: impl Fn() -> u64, now: Now) {
+    fn report_requests(&mut self, view: &ClusterView, now: Now) {
         let entries = self.handover.outstanding.take_due(&self.engine, now);
         for packet in packet::encode(&entries) {
-            let sites = view.others().filter(|site| upgraded() >> site & 1 == 1);
-            for route in sites.filter_map(|site| view.route(site)) {
+            for route in view.others().filter_map(|site| view.route(site)) {
                 route.offer(Urgency::Urgent, packet.clone());
             }
         }
@@ -199,10 +194,6 @@ impl<D: Disk> Worker<D> {
     /// Runs once a turn, before Raft messages are sent, so a request list precedes its transfer.
     pub(super) fn run_handovers(&mut self, now: Now) {
         let view = &*self.shared.cluster_view;
-        let upgraded = || match view.level() >= Level::HANDOVERS {
-            true => u64::MAX,
-            false => self.levels.readers(Level::HANDOVERS, now),
-        };
         let mut is_forwarding = false;
         for shard in &mut self.shards {
             // A witness only passes the shard on, and has nothing to list.
@@ -210,11 +201,11 @@ impl<D: Disk> Worker<D> {
                 shard.note_leader(view.site());
             }
             if shard.replica.leads() && !shard.is_paused() && !shard.is_changing_level() {
-                shard.begin_pause(upgraded, now);
+                shard.begin_pause(now);
             }
             shard.continue_pause(view, now);
             if !shard.handover.outstanding.is_empty() {
-                shard.report_requests(view, upgraded, now);
+                shard.report_requests(view, now);
                 is_forwarding = true;
             }
             shard.take_forwarded(now);

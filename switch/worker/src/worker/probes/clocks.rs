@@ -45,12 +45,6 @@ impl Offset {
         }
     }
 
-    /// An earlier version announces only its site clock. It counts as being as old as this site.
-    pub(super) fn announced(ahead_ms: i64, seniority_us: u64, now: Now) -> Self {
-        let wall_us = ahead_ms.saturating_mul(1_000);
-        Self { seniority_us, wall_us, host_us: wall_us, round_trip_us: 0, at_us: now.mono_us }
-    }
-
     fn side(&self) -> Ordering {
         self.side_of(self.wall_us)
     }
@@ -85,16 +79,9 @@ impl Probes {
         clocks.filter(move |(_, clock)| now.mono_us < clock.at_us + REMEMBERED_US)
     }
 
-    /// The live sites, except those whose clock is still awaited.
-    fn compared_sites(&self) -> u64 {
-        let unknown = (1..).zip(&self.peers).filter(|(_, peer)| peer.clock.is_none());
-        let unknown = unknown.fold(0_u64, |sites, (site, _)| sites | 1 << site);
-        self.live() & !(unknown & self.responders) | 1 << self.site
-    }
-
     /// Tells the replicas whose clocks are wrong. Without a majority, the last result stands.
     pub(super) fn compare_clocks(&mut self, shards: &mut [Shard], witnesses: &[u64], now: Now) {
-        let live = self.compared_sites();
+        let live = self.live();
         let is_majority = |voters: u64| (voters & live).count_ones() * 2 > voters.count_ones();
         if shards.iter().any(|shard| is_majority(shard.replica.members().voters)) {
             let voters = voters(shards);
@@ -178,13 +165,9 @@ mod tests {
     /// An unconfirmed clock has a seniority of 100 seconds.
     const NOW: Now = Now { mono_us: BOOT_SPREAD_US + 100_000_000, wall_us: 0 };
 
-    fn first_of_three() -> Probes {
-        Probes::new(&WorkerSettings::of(Cluster::new(3).config(1)))
-    }
-
     #[test]
     fn the_majority_of_clocks_prevails_then_the_oldest_then_the_earliest() {
-        let mut probes = first_of_three();
+        let mut probes = Probes::new(&WorkerSettings::of(Cluster::new(3).config(1)));
         // The other voters' hours ahead, and their seniority in seconds.
         for (others, side, is_confirmed) in [
             (vec![(0, 0), (1, 999)], None, Some(true)),
@@ -199,27 +182,14 @@ mod tests {
         ] {
             probes.is_clock_confirmed = None;
             for (peer, &(hours, seconds)) in probes.peers[1..].iter_mut().zip(&others) {
-                peer.clock = Some(Offset::announced(hours * 3_600_000, seconds * 1_000_000, NOW));
+                let wall_us = NOW.wall_us.wrapping_add_signed(hours * 3_600_000_000);
+                let seniority_us = seconds * 1_000_000;
+                let reading = ClockReading { seniority_us, wall_us, host_us: wall_us };
+                peer.clock = Some(Offset::measured(reading, 0, NOW));
             }
             let voters = if others.len() == 2 { 0b1110 } else { 0b110 };
             assert_eq!(probes.prevailing_side(voters, NOW), side, "{others:?}");
             assert_eq!(probes.is_clock_confirmed, is_confirmed, "{others:?}");
-        }
-    }
-
-    #[test]
-    fn a_site_counts_if_it_is_live_with_a_known_clock_or_cannot_be_probed() {
-        let mut probes = first_of_three();
-        for (reads_probes, is_live, has_clock, expected) in [
-            (true, true, true, 0b110),
-            (true, true, false, 0b010),
-            (true, false, true, 0b010),
-            (false, false, false, 0b110),
-        ] {
-            probes.responders = if reads_probes { u64::MAX } else { !0b100 };
-            probes.peers[1].since_response_us = is_live.then_some(0);
-            probes.peers[1].clock = has_clock.then(|| Offset::announced(0, 0, NOW));
-            assert_eq!(probes.compared_sites(), expected);
         }
     }
 }

@@ -17,8 +17,8 @@ use storage::disk::Disk;
 use tracing::{info, warn};
 
 use super::{Shared, Worker, WorkerSettings};
+use crate::engine::Now;
 use crate::engine::mutation::Mutation;
-use crate::engine::{Level, Now};
 use crate::queues::cluster_view::Urgency;
 use crate::queues::reach::Path;
 use crate::replica::{Distances, Members, Priorities, Timing};
@@ -92,8 +92,6 @@ pub(super) struct Probes {
     busy_until_us: u64,
     ignore_stalls_until_us: u64,
     due_us: u64,
-    /// A bitmask of the sites whose version responds to probes.
-    responders: u64,
     /// Whether this site has compared its clock with a majority since its start.
     is_clock_compared: bool,
     /// Whether this site's clock agreed with the last majority of clocks, if there was one.
@@ -116,7 +114,6 @@ impl Probes {
             busy_until_us: 0,
             ignore_stalls_until_us: 0,
             due_us: 0,
-            responders: u64::MAX,
             is_clock_compared: false,
             is_clock_confirmed: None,
             host_ahead_us: 0,
@@ -154,12 +151,8 @@ impl Probes {
         }
         // A response to an earlier process of this site may have a send time in the future.
         let Some(sample_us) = now.mono_us.checked_sub(probe.sent_us) else { return };
-        let announced = || shared.cluster_view.route(from)?.clock_ahead_ms();
-        peer.clock = match probe.clocks {
-            Some(reading) => Some(clocks::Offset::measured(reading, sample_us, now)),
-            None => announced()
-                .map(|ahead_ms| clocks::Offset::announced(ahead_ms, own.seniority_us, now)),
-        };
+        let Some(reading) = probe.clocks else { return };
+        peer.clock = Some(clocks::Offset::measured(reading, sample_us, now));
         peer.samples_us.rotate_right(1);
         peer.samples_us[0] = sample_us.try_into().unwrap_or(u32::MAX);
         if self.timing.extended_for(peer.samples_us[0]) != self.timing {
@@ -191,7 +184,7 @@ impl Probes {
     /// Returns a bitmask of this site and the sites that are not known to be down.
     pub(super) fn live(&self) -> u64 {
         let live = (1..).zip(&self.peers).filter(|(_, peer)| peer.since_response_us.is_some());
-        live.fold(1 << self.site | !self.responders, |sites, (site, _)| sites | 1 << site)
+        live.fold(1 << self.site, |sites, (site, _)| sites | 1 << site)
     }
 
     /// Whether a majority has responded recently. If not, a timeout is probably this site's fault.
@@ -265,18 +258,15 @@ impl Probes {
         }
     }
 
-    /// Updates the order of preference. A slow site is demoted only if all voters read its
-    /// probes, because an earlier version would move the shards back.
-    fn rank(&mut self, level: Level, all_agree: bool, now: Now) {
+    /// Updates the order of preference. Only a mutation keeps slow sites in their place.
+    fn rank(&mut self, demotes_slow: bool, now: Now) {
         self.demoted = 0;
         for (site, peer) in (1..).zip(&self.peers) {
             let condition = if site == self.site { self.own } else { peer.condition };
             self.demoted |=
-                u64::from(all_agree && condition.slow || peer.backoff.is_waiting(now.mono_us))
+                u64::from(demotes_slow && condition.slow || peer.backoff.is_waiting(now.mono_us))
                     << site;
-            if level.has_priorities() {
-                self.priorities.set(site, condition.priority);
-            }
+            self.priorities.set(site, condition.priority);
         }
     }
 
@@ -325,12 +315,7 @@ impl<D: Disk> Worker<D> {
         let waited_us = now.mono_us.saturating_sub(probes.due_us).min(WAIT_US);
         (probes.due_us, probes.own.leaving) = (now.mono_us + ROUND_US - waited_us, leaving);
         let Some(first) = self.shards.first() else { return };
-        let (members, level) = (first.replica.members(), first.engine.level());
-        let responders = match level >= Level::PROBES {
-            true => u64::MAX,
-            false => self.levels.readers(Level::PROBES, now),
-        };
-        probes.responders = responders;
+        let members = first.replica.members();
         probes.own.cannot_lead =
             self.reach.disk.is_hung() || self.shards.iter().any(|shard| shard.gap.is_some());
         probes.count_silence(&members, first.engine.drained(), now);
@@ -339,16 +324,14 @@ impl<D: Disk> Worker<D> {
         let eligible = first.replica.candidates() & !self.withdrawn & !probes.demoted;
         probes.own.has_capacity =
             eligible >> probes.site & 1 == 1 && !probes.own.busy && !probes.own.cannot_lead;
-        let all_agree =
-            members.voters & !responders == 0 && !first.engine.mutated(Mutation::LeadsWithoutLease);
-        probes.rank(level, all_agree, now);
+        probes.rank(!first.engine.mutated(Mutation::LeadsWithoutLease), now);
         probes.report_flapping(&self.shared, now);
         self.capacity.set_round_trip(network_us.unwrap_or(0));
         self.load.set_round_trip(probes.excess_us(network_us).unwrap_or(0).into());
 
         let probe =
             Probe { is_response: false, sent_us: now.mono_us, sender: probes.own, clocks: None };
-        for site in self.shared.cluster_view.others().filter(|site| responders >> site & 1 == 1) {
+        for site in self.shared.cluster_view.others() {
             send(&self.shared, site, probe);
         }
     }
@@ -361,12 +344,7 @@ impl<D: Disk> Worker<D> {
         self.probes.compare_clocks(&mut self.shards, &self.settings.witnesses, now);
         let distances = self.probes.distances_by(|_, peer| peer.expected_us(self.probes.own.busy));
         for shard in &mut self.shards {
-            let extends = shard.engine.level().extends_leases();
-            if extends {
-                self.shared.cluster_view.allow_mixed_timing();
-            }
-            let extends = extends || shard.engine.mutated(Mutation::LeaseOutlivesPromise);
-            shard.replica.set_distances(&distances, extends);
+            shard.replica.set_distances(&distances);
             shard.replica.set_ranks(&self.probes.priorities, self.probes.demoted);
         }
     }
@@ -400,7 +378,6 @@ mod tests {
             busy_until_us: 0,
             ignore_stalls_until_us: 0,
             due_us: 0,
-            responders: u64::MAX,
             is_clock_compared: false,
             is_clock_confirmed: None,
             host_ahead_us: 0,

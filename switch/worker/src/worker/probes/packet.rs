@@ -10,7 +10,7 @@
 //! | 7 | zero | u8 |
 //! | 8 | the requester's monotonic clock, microseconds | u64 |
 //! | 16 | round trip to a majority, microseconds; all ones: unknown | u32 |
-//! | 20 | in responses since 0.6.0: the sender's seniority, site clock and host clock, microseconds | 3 u64 |
+//! | 20 | in responses: the sender's seniority, site clock and host clock, microseconds | 3 u64 |
 
 const KIND: u8 = 144;
 const LEN: usize = 20;
@@ -31,7 +31,7 @@ pub(super) struct Condition {
     pub(super) cannot_lead: bool,
     /// Whether the site's worker is short of CPU.
     pub(super) busy: bool,
-    /// Whether the site is not busy and may lead. Up to 0.6.0, neither this nor `busy` is sent.
+    /// Whether the site is not busy and may lead.
     pub(super) has_capacity: bool,
 }
 

@@ -55,7 +55,7 @@ pub(super) struct Progress {
 
 #[derive(Default)]
 pub(super) struct LagMeter {
-    /// The site's last report, or `None` if it has sent none or runs an older version.
+    /// The site's last report, or `None` if it has sent none.
     progress: Option<Progress>,
     received_at_us: u64,
     /// For each shard, the local wall-clock time up to which the site has all committed blocks.
@@ -66,11 +66,11 @@ pub(super) struct LagMeter {
 impl LagMeter {
     pub(super) fn receive(
         &mut self,
-        progress: Option<Progress>,
+        progress: Progress,
         own: impl Iterator<Item = NewestBlock>,
         now: Now,
     ) {
-        let positions = progress.as_ref().map_or(&[][..], |it| &it.positions);
+        let positions = &progress.positions;
         self.caught_up_us.resize(positions.len(), None);
         for (at, (position, own)) in positions.iter().zip(own).enumerate() {
             let before = self.progress.as_ref().and_then(|it| it.positions.get(at));
@@ -81,14 +81,11 @@ impl LagMeter {
                 self.caught_up_us[at] = self.caught_up_us[at].max(Some(time_us.min(now.wall_us)));
             }
         }
-        (self.progress, self.received_at_us) = (progress, now.mono_us);
+        (self.progress, self.received_at_us) = (Some(progress), now.mono_us);
     }
 
     pub(super) fn measure(&mut self, own: impl Iterator<Item = NewestBlock>, now: Now) {
-        let Some(Progress { positions, .. }) = &self.progress else {
-            self.lag_s = None;
-            return;
-        };
+        let Some(Progress { positions, .. }) = &self.progress else { return };
         for ((caught_up_us, position), own) in self.caught_up_us.iter_mut().zip(positions).zip(own)
         {
             if position.applied >= own.index {
@@ -164,7 +161,7 @@ mod tests {
     ) -> Option<u32> {
         if let Some(theirs) = theirs {
             let positions = vec![theirs.position(theirs.index)];
-            meter.receive(Some(Progress { positions, ..Progress::default() }), once(own), at(s));
+            meter.receive(Progress { positions, ..Progress::default() }, once(own), at(s));
         }
         meter.measure(once(own), at(s));
         meter.lag_s
@@ -200,7 +197,5 @@ mod tests {
         assert_eq!(lag(meter, own, None, 9), None);
         assert_eq!(lag(meter, own, Some(NewestBlock::at(3)), 9), None);
         assert_eq!(lag(meter, own, Some(own), 9), Some(0));
-        meter.receive(None, once(own), at(10));
-        assert_eq!(lag(meter, own, None, 10), None, "it was rolled back to an older version");
     }
 }

@@ -81,11 +81,6 @@ pub(super) struct Reachability {
     /// For each shard, whether an absent site came back while this one led. That site did not lose
     /// the shard because of a provider's fault, so such a fault does not postpone the handback.
     owes_handback: Vec<bool>,
-    /// Whether all voters run a version that chooses leaders by demand.
-    ranks_by_demand: bool,
-    /// Whether rows omit the health, as in version 0.3.
-    #[cfg(test)]
-    pub(super) omits_health: bool,
 }
 
 impl Reachability {
@@ -107,9 +102,6 @@ impl Reachability {
             providers: ProviderFaults::default(),
             has_led: Vec::new(),
             owes_handback: Vec::new(),
-            ranks_by_demand: false,
-            #[cfg(test)]
-            omits_health: false,
         }
     }
 
@@ -121,7 +113,7 @@ impl Reachability {
     /// Whether leaders take this site's health (missing keys and failing channels) into account.
     /// Just after a start they may still have the row of the previous process.
     pub(super) fn is_health_known(&self, now: Now) -> bool {
-        self.ranks_by_demand && self.started_us.is_some_and(|it| now.mono_us > it + ROW_EXPIRES_US)
+        self.started_us.is_some_and(|it| now.mono_us > it + ROW_EXPIRES_US)
     }
 
     /// Handles another site's row or demand packet. Returns `None` if it is malformed.
@@ -163,31 +155,23 @@ impl Reachability {
         let Some(first) = shards.first().filter(|_| now_us >= self.next_measure_us) else { return };
         self.next_measure_us = now_us + MEASURE_EVERY_US;
         self.started_us.get_or_insert(now_us);
-        let voters = first.replica.members().voters;
-        let shares_rows = shards.iter().any(|shard| shard.engine.level().shares_reach());
         let mut own = std::mem::take(&mut self.spare);
         self.expire(site, now_us);
         self.measure_links(&mut own, shared, now_us);
         self.measure_lags(shards, site, now);
-        let mut health =
+        own.health =
             if self.is_witness { Health::default() } else { measure_health(shards, capacity) };
-        self.measure_channels(&mut own, &mut health, &first.engine, shared, shares_rows, now_us);
+        self.measure_channels(&mut own, &first.engine, shared, now_us);
         self.providers.record_limits(&mut own, &first.engine, capacity, now_us);
-        health.sees_older_voter = self.rows_of(voters).any(|row| row.health.is_none());
-        own.health = Some(health);
-        #[cfg(test)]
-        own.health.take_if(|_| self.omits_health);
         own.gateways = shared.metrics.connections.value().try_into().unwrap_or(u16::MAX);
         own.has_remote_gateway = shared.metrics.remote_connections.value() > 0;
         let is_new = self.table.row(site) != Some(&own);
-        if shares_rows && (is_new || now_us >= self.next_send_us) {
+        if is_new || now_us >= self.next_send_us {
             self.next_send_us = now_us + SEND_EVERY_US;
             send(&own, &self.progress(shards), shared);
         }
         let serves = !self.is_witness && first.replica.members().is_voter(site.into());
         self.spare = self.table.0[usize::from(site) - 1].replace(own).unwrap_or_default();
-        let is_current = |row: &Row| row.health.as_ref().is_some_and(|it| !it.sees_older_voter);
-        self.ranks_by_demand = shares_rows && self.rows_of(voters).all(is_current);
         self.share_demand(shards, shared, now_us);
         self.rank(shards, site, excluded, now_us);
         let hung_disks = self.hung_disks(site, now);
@@ -243,10 +227,6 @@ impl Reachability {
         }
     }
 
-    fn rows_of(&self, sites: u64) -> impl Iterator<Item = &Row> {
-        self.table.rows().filter(move |(site, _)| sites >> site & 1 == 1).map(|(_, row)| row)
-    }
-
     fn expire(&mut self, own: u8, now_us: u64) {
         for ((site, peer), row) in (1..).zip(&self.peers).zip(&mut self.table.0) {
             if site != own && now_us > peer.received_at_us + ROW_EXPIRES_US {
@@ -272,18 +252,10 @@ impl Reachability {
         }
     }
 
-    fn measure_channels(
-        &self,
-        own: &mut Row,
-        health: &mut Health,
-        engine: &Engine,
-        shared: &Shared,
-        shares_rows: bool,
-        now_us: u64,
-    ) {
+    fn measure_channels(&self, own: &mut Row, engine: &Engine, shared: &Shared, now_us: u64) {
         own.unreachable.clear();
         for channel_id in engine.routed_channels().filter(|_| !self.is_witness) {
-            let provider = shared.metrics.channel(channel_id).filter(|_| shares_rows);
+            let provider = shared.metrics.channel(channel_id);
             let others =
                 || self.table.rows().filter(|(site, _)| *site != shared.cluster_view.site());
             if others().any(|(_, row)| row.unreachable.contains(&channel_id)) {
@@ -294,15 +266,15 @@ impl Reachability {
             }
             let target = (channel_id, ShortText::EMPTY);
             if provider.is_some_and(|it| it.provider.contact.watch(now_us)) {
-                health.failing.insert(target, ALL_FAIL);
+                own.health.failing.insert(target, ALL_FAIL);
             }
-            if health.failure_rate(target) == ALL_FAIL {
+            if own.health.failure_rate(target) == ALL_FAIL {
                 own.unreachable.push(channel_id);
             }
         }
         for (channel_id, channel) in (1..).map_while(|it| Some((it, shared.metrics.channel(it)?))) {
             // `watch` would start probes of a channel that is not routed.
-            let is_listed = shares_rows && own.unreachable.contains(&channel_id);
+            let is_listed = own.unreachable.contains(&channel_id);
             channel.silent.set((is_listed && channel.provider.contact.watch(now_us)).into());
         }
     }
@@ -315,7 +287,7 @@ impl Reachability {
             shards.iter_mut().for_each(|shard| shard.engine.age_demand());
         }
         let view = &shared.cluster_view;
-        let health = |site| self.table.row(site).and_then(|row| row.health.as_ref());
+        let health = |site| self.table.row(site).map(|row| &row.health);
         let candidates = shards.iter().fold(0, |all, shard| all | shard.replica.candidates());
         let readers =
             || view.others().filter(|it| candidates >> it & 1 == 1 && health(*it).is_some());
@@ -375,11 +347,10 @@ impl Reachability {
             replica.set_reach(better & eligible, worse, engine.demand().len() > 0);
             // A provider's fault postpones the shard's return to its preferred site, which would
             // fare no better, and would soon pass the shard on again.
-            let is_failing =
-                self.table.row(site).and_then(|row| row.health.as_ref()).is_some_and(|own| {
-                    now_us < self.common_fault_until_us
-                        && engine.demand().any(|(target, _)| own.failure_rate(target) > 0)
-                });
+            let is_failing = self.table.row(site).is_some_and(|own| {
+                now_us < self.common_fault_until_us
+                    && engine.demand().any(|(target, _)| own.health.failure_rate(target) > 0)
+            });
             let is_queued = self.providers.is_limited(engine);
             self.owes_handback[at] &= replica.leads();
             if (is_failing || is_queued) && !self.owes_handback[at]
@@ -393,20 +364,17 @@ impl Reachability {
 
     /// Whether a recent fault of the provider can explain why another site seems better.
     fn may_be_common(&self, own: &Row, theirs: &Row, now_us: u64) -> bool {
-        let healths = own.health.as_ref().zip(theirs.health.as_ref());
         now_us < self.common_fault_until_us
-            && healths.is_some_and(|(own, theirs)| ranking::differ_in_rates_only(own, theirs))
+            && ranking::differ_in_rates_only(&own.health, &theirs.health)
     }
 
     fn compare(&self, engine: &Engine, own: &Row, theirs: &Row, eligible: u64) -> Ordering {
-        match own.health.as_ref().zip(theirs.health.as_ref()).filter(|_| self.ranks_by_demand) {
-            Some((own, theirs)) if own == theirs => Ordering::Equal,
-            Some((own, theirs)) => {
-                let eligible = self.rows_of(eligible).filter_map(|row| row.health.as_ref());
-                ranking::by_demand(engine, own, theirs, &Vec::from_iter(eligible))
-            }
-            None => ranking::by_channels(own, theirs),
+        if own.health == theirs.health {
+            return Ordering::Equal;
         }
+        let eligible = self.table.rows().filter(|(site, _)| eligible >> site & 1 == 1);
+        let eligible = Vec::from_iter(eligible.map(|(_, row)| &row.health));
+        ranking::by_demand(engine, &own.health, &theirs.health, &eligible)
     }
 }
 
@@ -429,7 +397,7 @@ fn send(row: &Row, progress: &Progress, shared: &Shared) {
     let view = &shared.cluster_view;
     for route in view.others().filter_map(|site| view.route(site)).filter(|route| route.is_up()) {
         // The next row replaces a lost one.
-        route.offer(Urgency::Urgent, packet::encode(row, Some(progress)));
+        route.offer(Urgency::Urgent, packet::encode(row, progress));
     }
 }
 
@@ -439,7 +407,7 @@ mod tests {
 
     fn failing(channel: u16, rate: u8) -> Row {
         let failing = [((channel, ShortText::EMPTY), rate)].into();
-        Row { health: Some(Health { failing, ..Health::default() }), ..Row::default() }
+        Row { health: Health { failing, ..Health::default() }, ..Row::default() }
     }
 
     #[test]

@@ -9,13 +9,13 @@
 //! | number of sites, and of unreachable channels | u8, u16 |
 //! | for each site: path (0 down, 255 direct, else the relay); cause (0 none) | u8, u8 |
 //! | the channels, ascending | u16 each |
-//! | (version 0.3 ends here) 1 if the sender sees a voter of that version | u8 |
+//! | zero | u8 |
 //! | shards without keys | list of u16 |
 //! | failure rates in percent | list of (target, u8) |
-//! | (version 0.4 ends here) 1 if its disk hangs | u8 |
+//! | 1 if its disk hangs | u8 |
 //! | for each shard: applied index; timestamp of its newest records | list of (u64, u64) |
 //! | for each site: lag in seconds (all ones: unknown) | list of u32 |
-//! | (version 0.8 ends here) the channels whose open requests it limits | list of u16 |
+//! | the channels whose open requests it limits | list of u16 |
 //!
 //! A demand packet has the length, kind 146, the shard (u16) and a list of (target, f32). A list
 //! starts with its count (u16). A target is a channel (u16), and a signer (the account whose keys
@@ -40,7 +40,7 @@ pub(super) fn is_demand(packet: &[u8]) -> bool {
     packet.get(KIND_OFFSET) == Some(&DEMAND_KIND)
 }
 
-pub(super) fn encode(row: &Row, progress: Option<&Progress>) -> Vec<u8> {
+pub(super) fn encode(row: &Row, progress: &Progress) -> Vec<u8> {
     let mut out = vec![0, 0, 0, 0, KIND];
     out.extend(row.gateways.to_le_bytes());
     out.extend([row.has_remote_gateway.into(), row.links.len() as u8]);
@@ -54,17 +54,13 @@ pub(super) fn encode(row: &Row, progress: Option<&Progress>) -> Vec<u8> {
         out.extend([path, link.fault.map_or(0, |fault| fault as u8)]);
     }
     out.extend(row.unreachable.iter().flat_map(|channel| channel.to_le_bytes()));
-    if let Some(health) = &row.health {
-        out.push(health.sees_older_voter.into());
-        out.extend((health.shards_without_keys.len() as u16).to_le_bytes());
-        out.extend(health.shards_without_keys.iter().flat_map(|shard| shard.to_le_bytes()));
-        put_targets(&mut out, health.failing.iter().map(|(target, rate)| (*target, [*rate])));
-        if let Some(progress) = progress {
-            put_progress(&mut out, progress);
-            out.extend((row.limited.len() as u16).to_le_bytes());
-            out.extend(row.limited.iter().flat_map(|channel| channel.to_le_bytes()));
-        }
-    }
+    out.push(0);
+    out.extend((row.health.shards_without_keys.len() as u16).to_le_bytes());
+    out.extend(row.health.shards_without_keys.iter().flat_map(|shard| shard.to_le_bytes()));
+    put_targets(&mut out, row.health.failing.iter().map(|(target, rate)| (*target, [*rate])));
+    put_progress(&mut out, progress);
+    out.extend((row.limited.len() as u16).to_le_bytes());
+    out.extend(row.limited.iter().flat_map(|channel| channel.to_le_bytes()));
     with_length(out)
 }
 
@@ -107,7 +103,7 @@ fn with_length(mut packet: Vec<u8>) -> Vec<u8> {
     packet
 }
 
-pub(super) fn decode(packet: &[u8]) -> Option<(Row, Option<Progress>)> {
+pub(super) fn decode(packet: &[u8]) -> Option<(Row, Progress)> {
     let mut fields = Fields::of(packet)?;
     let (gateways, [remote, sites], channels) = (fields.u16()?, fields.array()?, fields.u16()?);
     let link = |[path, fault]: [u8; 2]| PeerReach {
@@ -124,12 +120,10 @@ pub(super) fn decode(packet: &[u8]) -> Option<(Row, Option<Progress>)> {
         unreachable: (0..channels).map(|_| fields.u16()).collect::<Option<_>>()?,
         gateways,
         has_remote_gateway: remote == 1,
-        health: if fields.0.is_empty() { None } else { Some(fields.health()?) },
+        health: fields.health()?,
     };
-    let progress = fields.progress();
-    if progress.is_some() {
-        row.limited = fields.list(Fields::u16).unwrap_or_default();
-    }
+    let progress = fields.progress()?;
+    row.limited = fields.list(Fields::u16)?;
     row.unreachable.is_sorted().then_some((row, progress))
 }
 
@@ -174,8 +168,8 @@ impl<'a> Fields<'a> {
     }
 
     fn health(&mut self) -> Option<Health> {
+        let _zero = self.u8()?;
         Some(Health {
-            sees_older_voter: self.u8()? == 1,
             shards_without_keys: self.list(Self::u16)?,
             failing: self.list(|it| Some((it.target()?, it.u8()?.min(ALL_FAIL))))?,
         })
@@ -197,52 +191,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rest_of_a_truncated_field_is_not_read_as_limited_channels() {
-        let row = Row { health: Some(Health::default()), ..Row::default() };
-        let mut packet = encode(&row, None);
-        // One position is announced, and four of its sixteen bytes follow.
-        packet.extend([0, 1, 0, 1, 0, 7, 0]);
-        assert_eq!(decode(&with_length(packet)), Some((row, None)));
-    }
-
-    #[test]
     fn a_row_survives_appended_fields_but_no_truncation() {
         let links = vec![
             PeerReach::default(),
             PeerReach { path: Path::Via(3), fault: Some(LinkFault::Cut) },
             PeerReach { path: Path::Direct, fault: None },
         ];
-        let mut row = Row {
+        let failing = [((2, ShortText::new(b"19").unwrap()), 70)].into();
+        let row = Row {
             links,
             unreachable: vec![2, 256],
-            limited: Vec::new(),
+            limited: vec![300],
             gateways: 9,
             has_remote_gateway: true,
-            health: None,
+            health: Health { shards_without_keys: [5].into(), failing },
         };
-        let older = encode(&row, None);
-        assert_eq!(older, [17, 0, 0, 0, 145, 9, 0, 1, 3, 2, 0, 0, 0, 3, 1, 255, 0, 2, 0, 0, 1]);
-        assert_eq!(decode(&older), Some((row.clone(), None)));
-        let failing = [((2, ShortText::new(b"19").unwrap()), 70)].into();
-        row.health =
-            Some(Health { sees_older_voter: true, shards_without_keys: [5].into(), failing });
-        let released = encode(&row, None);
-        assert!(released[KIND_OFFSET..].starts_with(&older[KIND_OFFSET..]));
-        assert_eq!(decode(&released), Some((row.clone(), None)));
-        let positions = vec![Position { applied: 7, stamp_us: 1 << 50 }, Position::default()];
-        let progress =
-            Progress { disk_hung: true, positions, lags_s: vec![None, Some(0), Some(9)] };
-        let mut without_limits = encode(&row, Some(&progress));
-        without_limits.truncate(without_limits.len() - 2);
-        let decoded = decode(&with_length(without_limits));
-        assert_eq!(decoded.map(|it| (it.0, it.1.is_some())), Some((row.clone(), true)));
-        row.limited = vec![1, 300];
-        let mut packet = encode(&row, Some(&progress));
-        assert!(packet[KIND_OFFSET..].starts_with(&released[KIND_OFFSET..]));
-        assert!((0..packet.len()).all(|length| decode(&packet[..length]).is_none()));
+        let positions = vec![Position { applied: 7, stamp_us: 1 << 56 }];
+        let progress = Progress { disk_hung: true, positions, lags_s: vec![None, Some(9)] };
+        let mut packet = encode(&row, &progress);
+        let released: [&[u8]; 5] = [
+            &[63, 0, 0, 0, 145, 9, 0, 1, 3, 2, 0, 0, 0, 3, 1, 255, 0, 2, 0, 0, 1],
+            &[0, 1, 0, 5, 0, 1, 0, 2, 0, 2, b'1', b'9', 70],
+            &[1, 1, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1],
+            &[2, 0, 255, 255, 255, 255, 9, 0, 0, 0],
+            &[1, 0, 44, 1],
+        ];
+        assert_eq!(packet, released.concat());
+        for length in KIND_OFFSET..packet.len() {
+            assert_eq!(decode(&with_length(packet[..length].to_vec())), None);
+        }
         packet.push(7);
         packet[0] += 1;
-        assert_eq!(decode(&packet), Some((row, Some(progress))));
+        assert_eq!(decode(&packet), Some((row, progress)));
     }
 
     #[test]

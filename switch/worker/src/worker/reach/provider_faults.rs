@@ -59,10 +59,10 @@ impl ProviderFaults {
 
     /// Whether these faults explain every advantage that another site has for a shard.
     pub(super) fn explain_advantage(&self, engine: &Engine, own: &Row, theirs: &Row) -> bool {
-        let healths = own.health.as_ref().zip(theirs.health.as_ref());
-        let Some((own, theirs)) = healths.filter(|(own, theirs)| own != theirs) else {
+        let (own, theirs) = (&own.health, &theirs.health);
+        if own == theirs {
             return false;
-        };
+        }
         // An idle shard's next payment may need any channel.
         let idle = engine.routed_channels().filter(|_| engine.demand().len() == 0);
         let targets = engine.demand().map(|it| it.0).chain(idle.map(|it| (it, ShortText::EMPTY)));

@@ -3,7 +3,7 @@
 //! A shard moves voluntarily only if no more demand goes unserved, so it cannot move in circles.
 
 use crate::engine::{ALL_FAIL, Engine};
-use crate::queues::reach::{Health, Row, Table};
+use crate::queues::reach::{Health, Table};
 use protocol::id::ShortText;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -58,8 +58,7 @@ fn excess(rate: u8, best: u8) -> f64 {
 /// Whether some of a channel's charges fail both at this site and at another.
 pub(super) fn shares_a_fault(table: &Table, own: u8) -> bool {
     let channels = |site| {
-        let failing =
-            table.row(site).into_iter().flat_map(|row| &row.health).flat_map(|it| &it.failing);
+        let failing = table.row(site).into_iter().flat_map(|row| &row.health.failing);
         failing.filter(|(_, rate)| **rate < ALL_FAIL).map(|((channel, _), _)| *channel)
     };
     let ours = BTreeSet::from_iter(channels(own));
@@ -69,11 +68,6 @@ pub(super) fn shares_a_fault(table: &Table, own: u8) -> bool {
 /// Whether the other site lacks every channel and key that this one lacks.
 pub(super) fn differ_in_rates_only(own: &Health, theirs: &Health) -> bool {
     own.failing.iter().all(|(it, rate)| *rate < ALL_FAIL || theirs.failure_rate(*it) == ALL_FAIL)
-}
-
-/// Compares sites as version 0.3 does. A voter of that version would undo any other move.
-pub(super) fn by_channels(own: &Row, theirs: &Row) -> Ordering {
-    order(!own.covers(theirs), !theirs.covers(own))
 }
 
 fn order(is_better: bool, is_worse: bool) -> Ordering {

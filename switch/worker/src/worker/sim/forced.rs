@@ -3,16 +3,15 @@
 //! logs.
 //!
 //! In production the peer connections would stop the returning sites. They are not simulated, so
-//! those sites keep running, as an older release would. The *survivor*, at which the quorum was
+//! those sites keep running. The *survivor*, at which the quorum was
 //! forced, must neither follow them nor add to their logs.
 
 use protocol::code::OrderState;
 
-use super::level::{NEW, add_merchants, make_first_lead};
+use super::level::{add_merchants, make_first_lead};
 use super::manual::{ALL, Sites, make_payment, round};
 use super::setup::MS;
-use crate::config::LevelSettings;
-use crate::engine::{Input, Level};
+use crate::engine::Input;
 use crate::queues::exchange::Item;
 use crate::replica::{ChangeOrigin, Members, Replica};
 
@@ -56,10 +55,10 @@ fn begin_switch(sites: &mut Sites, steps: usize) -> bool {
     false
 }
 
-/// Returns whether the switch was complete, and whether any old site got blocks of the survivor.
-fn old_sites_return(levels: LevelSettings, steps: usize, survivor: usize) -> (bool, bool) {
+/// Returns whether the switch was complete.
+fn old_sites_return(steps: usize, survivor: usize) -> bool {
     let mut sites = Sites::with(3, crate::init::testing::history, |setup| {
-        (setup.levels, setup.tail_bytes_max) = (levels, 1 << 20);
+        setup.tail_bytes_max = 1 << 20;
     });
     make_first_lead(&mut sites);
     for (site, channel) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
@@ -90,7 +89,9 @@ fn old_sites_return(levels: LevelSettings, steps: usize, survivor: usize) -> (bo
     let (mch_id, order) = (key.mch_id, key.out_trade_no);
     let view = sites.process(survivor).worker.shards[0].engine.order_view(&mch_id, &order);
     assert_eq!(view.map(|it| it.state), Some(OrderState::Paid));
-    (is_complete, old.into_iter().any(|site| replica(&mut sites, site).members().removed != 0))
+    let got_blocks = old.into_iter().any(|site| replica(&mut sites, site).members().removed != 0);
+    assert!(!got_blocks, "an old site got the survivor's blocks");
+    is_complete
 }
 
 #[test]
@@ -98,20 +99,10 @@ fn an_old_majority_neither_disturbs_the_survivor_nor_gets_its_blocks() {
     for survivor in EVERYONE {
         for steps in 0.. {
             println!("site {} survives after {steps} steps", survivor + 1);
-            let (is_complete, got_blocks) = old_sites_return(NEW, steps, survivor);
-            assert!(!got_blocks);
-            if is_complete {
+            if old_sites_return(steps, survivor) {
                 assert!(steps > 3, "a switch has only {steps} steps");
                 break;
             }
         }
     }
-}
-
-/// Below format level 10, the log does not mark a removal as forced. So the survivor replicates it
-/// to the removed site, as it does for a normal removal.
-#[test]
-fn a_removal_that_is_not_known_to_be_forced_is_sent_to_the_removed_site() {
-    let earlier = LevelSettings { first: Level::HANDOVERS, ..NEW };
-    assert_eq!(old_sites_return(earlier, 0, 2), (false, true));
 }

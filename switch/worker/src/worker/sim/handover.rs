@@ -1,28 +1,23 @@
-//! Tests handovers (planned changes of leader) with an open card purchase, to a site of this
-//! version or an earlier one. The old leader forwards the acquirer's response to a site that can
-//! read format level 9. For an older one, it must *wind down*: start no purchase, and wait for the
-//! open ones.
+//! Tests handovers (planned changes of leader) with an open card purchase. The old leader forwards
+//! the acquirer's response to the new one.
 
 use protocol::channel::ChannelStatus;
-use protocol::code::{Code, OrderState};
 
 use super::client::{CallAction, item};
 use super::manual::{ALL, Sites, next_output, round};
 use super::setup::{MS, SECOND};
 use crate::channel::iso8583::PURCHASE;
-use crate::config::LevelSettings;
+use crate::engine::Input;
 use crate::engine::config::{CardConfig, CardRefunds, TracePeriod, TraceRange};
 use crate::engine::input::{AccountOf, AdminCommand, AdminInput, Operation};
-use crate::engine::output::{Fields, Send};
+use crate::engine::output::Send;
 use crate::engine::testing::providers::SimReply;
-use crate::engine::{Input, Level};
 use crate::queues::exchange::Item;
-use crate::worker::snapshot::Capabilities;
 
 const TIMEOUT_US: u64 = 3 * SECOND;
 
 /// Returns three sites, and the purchase that site 1 (index 0) has sent.
-fn purchasing(level: Level) -> (Sites, Send) {
+fn purchasing() -> (Sites, Send) {
     let mut sites = Sites::with(3, crate::init::testing::history, |setup| {
         let (period, refunds) = (TracePeriod::Day, CardRefunds::Advice);
         let cards = CardConfig {
@@ -41,15 +36,12 @@ fn purchasing(level: Level) -> (Sites, Send) {
         setup.channels[0].reply_timeout_us = TIMEOUT_US;
         // Nothing here reads the log back for a site that has fallen behind.
         setup.tail_bytes_max = 1 << 20;
-        setup.levels = LevelSettings { first: level, ..super::level::NEW };
         setup.keys = (0..2).map(|at| setup.key(&setup.merchants[0], at, 60_000)).collect();
     });
     for site in 0..3 {
         sites.push(site, vec![(0, Item::Input(Input::ChannelUp { channel: 1, up: true }))]);
     }
-    sites.run_until(|sites| {
-        leads(sites, 0) && sites.process(0).worker.shards[0].engine.level() == level
-    });
+    sites.run_until(|sites| leads(sites, 0));
     let kind = sites.setup.provider_kinds().pop_first().unwrap();
     let command =
         AdminCommand::PutAccount { owner: AccountOf::Others(0), kind, account: "M/T/5411".into() };
@@ -60,20 +52,6 @@ fn purchasing(level: Level) -> (Sites, Send) {
     );
     sites.push(0, vec![sites.pay(0, 1)]);
     let purchase = next_output(&mut sites, &[0, 1, 2], |out| out.sends.first().cloned());
-    (sites, purchase)
-}
-
-/// Like `purchasing`, then starts a handover to the older site 2 and sends a second pay.
-fn winding_down() -> (Sites, Send) {
-    let (mut sites, purchase) = purchasing(Level::PROBES);
-    sites.old_version = Some(1);
-    let now_us = sites.clock.get();
-    let process = sites.process(0);
-    process.worker.levels.receive(2, Capabilities { level: 8, wall_ms: 0 }, process.clocks(now_us));
-    deliver(&mut sites, Item::Transfer(1, 2));
-    let second = item(1, CallAction::Pay { minor: 100 }, 2, &sites.setup);
-    deliver(&mut sites, second);
-    assert!(leads(&mut sites, 0));
     (sites, purchase)
 }
 
@@ -89,10 +67,8 @@ fn leads(sites: &mut Sites, site: usize) -> bool {
 
 #[test]
 fn a_pending_purchase_delays_no_other_and_is_reversed_once_no_response_can_come() {
-    for (level, sender_dies) in
-        [(Level::PROBES, false), (Level::NEWEST, false), (Level::NEWEST, true)]
-    {
-        let (mut sites, _) = purchasing(level);
+    for sender_dies in [false, true] {
+        let (mut sites, _) = purchasing();
         let (since_us, all) = (sites.clock.get(), [1, 0, 2]);
         sites.process(0).shared.leave.store(true, std::sync::atomic::Ordering::Release);
         sites.run_until(|sites| leads(sites, 1));
@@ -119,42 +95,8 @@ fn a_pending_purchase_delays_no_other_and_is_reversed_once_no_response_can_come(
 }
 
 #[test]
-fn the_shard_moves_when_the_purchase_is_paid_and_the_next_pay_follows_it() {
-    let (mut sites, purchase) = winding_down();
-    let evidence = SimReply::Status(ChannelStatus::Success).evidence(&purchase.request, 0);
-    deliver(&mut sites, Item::Input(Input::Evidence { operation: purchase.operation, evidence }));
-    sites.run_until(|sites| leads(sites, 1));
-    let mut responses = Vec::new();
-    while let Some(out) = sites.process(0).shared.exchange.pop_out() {
-        assert!(out.sends.is_empty());
-        for reply in &out.replies {
-            let Fields::Order(fields) = reply.body.fields else { panic!("no refund was asked") };
-            responses.push((reply.waiter.correlation, fields.code, fields.state));
-        }
-    }
-    assert_eq!(
-        responses,
-        [(1, Code::Ok, OrderState::Paid), (2, Code::NotLeader, OrderState::None)]
-    );
-}
-
-#[test]
-fn a_silent_acquirer_delays_a_handover_by_one_timeout_and_new_pays_are_rejected() {
-    let (mut sites, _) = winding_down();
-    let since_us = sites.clock.get();
-    let rejection = next_output(&mut sites, &[0, 1, 2], |out| {
-        Some(out.replies.iter().find(|reply| reply.waiter.correlation == 2)?.code())
-    });
-    assert!(rejection == Code::ChannelUnavailable && leads(&mut sites, 0));
-    let sent =
-        next_output(&mut sites, &[1, 0, 2], |out| Some(out.sends.first()?.operation.operation));
-    assert_eq!(sent, Operation::Reverse);
-    assert!(sites.clock.get() < since_us + TIMEOUT_US + 100 * MS);
-}
-
-#[test]
 fn a_site_that_cannot_reach_its_acquirer_lets_another_reverse() {
-    let (mut sites, _) = purchasing(Level::NEWEST);
+    let (mut sites, _) = purchasing();
     let since_us = sites.clock.get();
     deliver(&mut sites, Item::Input(Input::ChannelUp { channel: 1, up: false }));
     let sent =
@@ -180,7 +122,7 @@ fn run_only(sites: &mut Sites, among: &[usize], time_us: u64) -> Vec<Operation> 
 #[test]
 fn a_reversal_waits_two_seconds_for_a_silent_leader_and_not_for_a_dead_one() {
     for (silent_us, dies) in [(2 * SECOND, false), (SECOND, true), (0, true)] {
-        let (mut sites, _) = purchasing(Level::NEWEST);
+        let (mut sites, _) = purchasing();
         assert_eq!(run_only(&mut sites, &[1, 2], silent_us), []);
         if dies {
             (1..3).for_each(|site| sites.process(site).shared.cluster_view.report_gone(1));
@@ -193,7 +135,7 @@ fn a_reversal_waits_two_seconds_for_a_silent_leader_and_not_for_a_dead_one() {
 #[test]
 fn an_approval_is_kept_if_the_old_leader_reports_it_or_the_open_purchase_in_time() {
     for is_approved_first in [true, false] {
-        let (mut sites, purchase) = purchasing(Level::NEWEST);
+        let (mut sites, purchase) = purchasing();
         let approve = |sites: &mut Sites| {
             let evidence = SimReply::Status(ChannelStatus::Success).evidence(&purchase.request, 0);
             let input = Input::Evidence { operation: purchase.operation, evidence };

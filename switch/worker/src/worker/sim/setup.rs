@@ -421,12 +421,6 @@ impl Setup {
         self.channels.iter().filter_map(|channel| Some(channel.provider.as_ref()?.kind)).collect()
     }
 
-    /// Returns how long a replaced leader may still send to providers. Its successor may run any
-    /// release that reads this format level, so this is the lease that all of those allow for.
-    pub(super) fn lease_us(&self, level: Level) -> u64 {
-        if level.extends_leases() { self.timing.lease_max_us() } else { self.timing.lease_us() }
-    }
-
     fn timing_of(&self, site: u8) -> Timing {
         match self.mixed_timeouts && site == 2 {
             true => Timing::of_election(2 * self.timing.election_us()),

@@ -57,7 +57,7 @@ impl Watched {
                 self.records += 1;
             }
         }
-        self.watermarks_ms[site] = worker.watermark.ms(&worker.shards, None);
+        self.watermarks_ms[site] = worker.watermark.ms();
     }
 
     /// Returns how far a site's watermark is behind the true time.

@@ -162,10 +162,7 @@ impl Cluster {
             let process = self.sites[usize::from(site) - 1].process.as_ref();
             process.is_some_and(|it| it.paused_until_us <= now_us)
         };
-        let cap_us = match self.checker.shadow(0).level().extends_leases() {
-            true => Timing::ROUND_TRIP_CAP_US,
-            false => self.setup.timing.round_trip_max_us(),
-        };
+        let cap_us = Timing::ROUND_TRIP_CAP_US;
         [(a, b), (b, a)].iter().all(|link| runs(link.0) && !self.cuts.contains_key(link))
             && !self.degraded.is_cut([a, b], now_us)
             && 2 * self.setup.one_way_us + self.degraded.round_trip_us([a, b], now_us) <= cap_us

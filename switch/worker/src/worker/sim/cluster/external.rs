@@ -224,7 +224,7 @@ impl Cluster {
         for (send, verdict) in decided {
             let operation = send.operation;
             if verdict == GateDecision::Pass && !self.fails(site, &send) {
-                let lease_us = self.setup.lease_us(self.checker.shadow(operation.shard).level());
+                let lease_us = self.setup.timing.lease_max_us();
                 self.checker.check_send(operation.shard, send.term, now_us, lease_us);
                 match self.throttle(site, &send) {
                     Some(evidence) => self.reply(site, boot_id, &send, evidence),

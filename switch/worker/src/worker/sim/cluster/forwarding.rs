@@ -111,7 +111,7 @@ impl Cluster {
             return;
         };
         let view = &process.shared.cluster_view;
-        let ((term, leader), level) = (view.leader_of(held.shard), view.level());
+        let (term, leader) = view.leader_of(held.shard);
         if self.now() >= held.until_us {
             let unknown = Reply::rejection(waiter, Code::NoLeader, 0).body;
             return self.respond_to_client(held.site, waiter.correlation, unknown);
@@ -123,7 +123,8 @@ impl Cluster {
         }
         if held.sent_to.is_none() && leader != 0 {
             held.sent_to = Some(leader);
-            held.pay.origin.term = held.copies.send(term, level);
+            held.copies.send(term);
+            held.pay.origin.term = term;
             held.pay.origin.waiter.stream += 1;
             self.send_delayed(Step::Arrive {
                 site: leader,

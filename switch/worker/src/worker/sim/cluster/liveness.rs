@@ -146,15 +146,9 @@ impl Cluster {
             return;
         }
         let channel = &self.setup.channels[usize::from(attempt.channel) - 1];
-        let began_ms = match attempt.began_ms {
-            // The first format level logs only the payment's time, not each attempt's.
-            0 if attempt.ordinal > 1 => return,
-            0 => view.created_at_ms,
-            began_ms => began_ms,
-        };
         // No site's clock is behind the true time, so the logged start is the latest one from which
         // a leader may count.
-        let logged_us = began_ms * MS - START_WALL;
+        let logged_us = attempt.began_ms * MS - START_WALL;
         // A leader that sends an inherited attempt's first charge gives the payer the whole time.
         let first = self.checker.first_charges.get(&(shard, view.sequence, attempt.ordinal));
         let began_us =

@@ -284,8 +284,8 @@ impl Cluster {
             setup,
         };
         for site in 1..=sites {
-            // A site that starts late misses the others' level announcements for 10 s.
-            let after = if shape.level.is_some() { 0 } else { cluster.random.below(50 * MS) };
+            // Scenarios expect each shard's preferred site to win the first election.
+            let after = if shape.is_fixed { 0 } else { cluster.random.below(50 * MS) };
             cluster.schedule(after, Event::Boot(site));
         }
         cluster.schedule(200 * MS, Event::Bootstrap);

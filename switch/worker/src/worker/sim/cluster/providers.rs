@@ -23,12 +23,6 @@ impl Cluster {
         assert!(self.deliver(site, [(0, Item::Input(input))]));
     }
 
-    /// Makes a site choose its shards' leaders like version 0.3, which knows no failure rates.
-    pub(in crate::worker::sim) fn omit_health(&mut self, site: u8) {
-        let process = self.sites[usize::from(site) - 1].process.as_mut().expect("it runs");
-        process.worker.reach.omits_health = true;
-    }
-
     pub(in crate::worker::sim) fn fail_requests(&mut self, site: u8, percent: u64) {
         self.flaky.push(Flaky { site, percent, outcomes: Vec::new() });
     }

@@ -3,7 +3,6 @@
 use storage::disk::Tear;
 
 use super::{bounded, env_number};
-use crate::engine::Level;
 use crate::replica::Timing;
 use crate::worker::sim::cluster::{Cluster, FaultImpact, LONG_FAULT_US};
 use crate::worker::sim::faults::{CrashPhase, Fault, Victim};
@@ -44,6 +43,16 @@ fn slow_links(round_trip_us: u64) -> Fault {
     Fault::SlowLinks { round_trip_us, for_us: LONG_FAULT_US }
 }
 
+/// Lets round trips approach `to_us` in steps that trigger no election timeout.
+pub(super) fn slow_down(cluster: &mut Cluster, to_us: u64, fault: impl Fn(u64) -> Fault) {
+    const STEP_US: u64 = 40 * MS;
+    cluster.leaders_after(3 * SECOND);
+    for step in 1..to_us.div_ceil(STEP_US) {
+        cluster.inject(fault(step * STEP_US));
+        cluster.leaders_after(300 * MS);
+    }
+}
+
 fn flap(for_us: u64) -> Fault {
     Fault::Flap { victim: Victim::Site(1), down_us: 700 * MS, up_us: 2_300 * MS, for_us }
 }
@@ -53,7 +62,7 @@ fn cut(for_us: u64) -> Fault {
 }
 
 /// Site 1 is replaced while a payment commits, and learns of that only 200 ms later.
-pub(super) fn depose_a_distant_leader(cluster: &mut Cluster) {
+fn depose_a_distant_leader(cluster: &mut Cluster) {
     cluster.leaders_after(SECOND);
     cluster.inject(slow_site(400 * MS));
     cluster.inject(Fault::SlowLinks { round_trip_us: 400 * MS, for_us: 8 * SECOND });
@@ -66,35 +75,35 @@ pub(super) fn depose_a_distant_leader(cluster: &mut Cluster) {
 
 #[test]
 fn a_lease_ends_within_what_the_successor_allows_for() {
-    for level in [Level::FIRST, Level::NEWEST] {
-        play(Shape::of(3).steady(level), depose_a_distant_leader);
-    }
+    play(steady(), depose_a_distant_leader);
 }
 
 #[test]
 fn a_slow_site_hands_over_until_it_has_recovered() {
-    for level in [Level::FIRST, Level::NEWEST] {
-        play(Shape::of(3).steady(level), |cluster| {
-            assert_eq!(cluster.leaders_after(3 * SECOND), SPREAD);
-            // The delay grows in two steps, so that it triggers no election timeout.
-            cluster.inject(slow_site(50 * MS));
-            cluster.leaders_after(100 * MS);
-            cluster.inject(slow_site(100 * MS));
-            assert_eq!(cluster.leaders_after(SECOND), [2, 2, 3]);
-            let impact = run_faults(cluster, &[slow_site(100 * MS)]);
-            assert_eq!((impact.failed, impact.terms), (0, 0));
-            assert_eq!(cluster.leaders_after(9 * SECOND), SPREAD);
-        });
-    }
+    play(steady(), |cluster| {
+        assert_eq!(cluster.leaders_after(3 * SECOND), SPREAD);
+        // The delay grows in two steps, so that it triggers no election timeout.
+        cluster.inject(slow_site(50 * MS));
+        cluster.leaders_after(100 * MS);
+        cluster.inject(slow_site(100 * MS));
+        assert_eq!(cluster.leaders_after(SECOND), [2, 2, 3]);
+        let impact = run_faults(cluster, &[slow_site(100 * MS)]);
+        assert_eq!((impact.failed, impact.terms), (0, 0));
+        assert_eq!(cluster.leaders_after(9 * SECOND), SPREAD);
+    });
 }
 
-/// At the first format level, no site can get the lease for sending to providers over such links.
+/// Over such links, even the longest lease for sending to providers expires before it is granted.
 #[test]
 fn a_leader_without_a_lease_uses_up_no_order_id() {
-    play(Shape::of(3).steady(Level::FIRST), |cluster| {
-        cluster.leaders_after(3 * SECOND);
-        cluster.inject(Fault::SlowLinks { round_trip_us: 80 * MS, for_us: 2_500 * MS });
-        cluster.leaders_after(200 * MS);
+    play(steady(), |cluster| {
+        let round_trip_us = Timing::default().lease_max_us() + 60 * MS;
+        slow_down(cluster, round_trip_us, |round_trip_us| Fault::SlowLinks {
+            round_trip_us,
+            for_us: SECOND,
+        });
+        cluster.inject(Fault::SlowLinks { round_trip_us, for_us: 4_500 * MS });
+        cluster.leaders_after(2 * SECOND);
         let impact = run_faults(cluster, &[]);
         assert!(impact.failed == 0 && impact.terms > 0 && impact.wait_max_us > 2 * SECOND);
     });

@@ -1,12 +1,12 @@
 //! Each test injects one bug (a *flaw*), and searches for a seed at which the checker finds it.
 //! Texts such as "2:" name invariants in docs/internals/state-machine.md, section C13.
 
-use super::degraded::{depose_a_distant_leader, slow_site};
+use super::degraded::{slow_down, slow_site};
 use super::{outcome, violation};
-use crate::engine::Level;
 use crate::engine::mutation::Mutation;
 use crate::worker::sim::cluster::Cluster;
-use crate::worker::sim::setup::{Flaw, MS, Shape};
+use crate::worker::sim::faults::{Fault, Victim};
+use crate::worker::sim::setup::{Flaw, MS, SECOND, Shape};
 
 /// A flaw must be found within this many seeds. The rarest shows in about one of a thousand.
 const SEEDS_OF_FLAW: u64 = 6_000;
@@ -118,24 +118,29 @@ fn limits_that_start_anew_after_a_failover_are_found() {
     found(Flaw::Rule(Mutation::LimitsStayUnused), &["13:"]);
 }
 
+/// Random faults seldom keep a replaced leader sending for longer than its lease.
 #[test]
 #[ignore = "slow: .ci/run long"]
 fn a_replaced_leader_that_goes_on_sending_is_found() {
-    found_at_a_deposed_leader(Flaw::Rule(Mutation::SendWithoutLease));
-}
-
-#[test]
-#[ignore = "slow: .ci/run long"]
-fn a_lease_that_outlives_its_promise_is_found() {
-    found_at_a_deposed_leader(Flaw::Rule(Mutation::LeaseOutlivesPromise));
-}
-
-/// Random faults seldom keep a replaced leader sending for longer than its lease.
-fn found_at_a_deposed_leader(flaw: Flaw) {
-    let shape = Shape::of(3).steady(Level::FIRST).with(flaw);
+    let flaw = Flaw::Rule(Mutation::SendWithoutLease);
+    let sound = Shape::of(3).steady();
     search(flaw, &["12:"], |seed| {
-        violation(|| depose_a_distant_leader(&mut Cluster::new(seed, shape, false))).err()
+        freeze_a_busy_leader(&mut Cluster::new(seed, sound, false));
+        violation(|| freeze_a_busy_leader(&mut Cluster::new(seed, sound.with(flaw), false))).err()
     });
+}
+
+/// Site 1 is replaced while it is frozen with open payments, and resumes without learning of that.
+fn freeze_a_busy_leader(cluster: &mut Cluster) {
+    cluster.leaders_after(3 * SECOND);
+    for _ in 0..20 {
+        cluster.pay(0);
+        cluster.leaders_after(2 * MS);
+    }
+    let victim = Victim::Site(1);
+    cluster.inject(Fault::Pause { victim, for_us: 2 * SECOND });
+    cluster.inject(Fault::Cut { victim, to: true, from: true, for_us: 3 * SECOND, hint: false });
+    cluster.leaders_after(3 * SECOND);
 }
 
 #[test]
@@ -166,9 +171,15 @@ fn each_broken_rule_of_shares_is_found() {
 #[test]
 fn a_slow_leader_that_keeps_its_shards_is_found() {
     let flaw = Flaw::Rule(Mutation::LeadsWithoutLease);
-    let shape = Shape::of(3).steady(Level::FIRST).with(flaw);
+    // A payment needs two round trips, which then take longer than a merchant waits.
+    let round_trip_us = 1_200 * MS;
     search(flaw, &["availability:"], |seed| {
-        violation(|| Cluster::new(seed, shape, false).run_faults(&[slow_site(100 * MS)])).err()
+        violation(|| {
+            let mut cluster = Cluster::new(seed, Shape::of(3).steady().with(flaw), false);
+            slow_down(&mut cluster, round_trip_us, slow_site);
+            cluster.run_faults(&[slow_site(round_trip_us)]);
+        })
+        .err()
     });
 }
 
@@ -190,8 +201,7 @@ fn a_payment_that_leaves_memory_before_its_newest_state_is_stored_is_found() {
 #[ignore = "slow: .ci/run long"]
 fn a_refund_that_does_not_wait_for_an_outcome_is_found() {
     let by = ["4:", "6:", "8:", "9:", "16-18:", "20:", "block", "state of shard"];
-    let (flaw, shape) =
-        (Flaw::Rule(Mutation::RefundsDoNotWait), Shape::of(3).steady());
+    let (flaw, shape) = (Flaw::Rule(Mutation::RefundsDoNotWait), Shape::of(3).steady());
     let race = |seed, shape| {
         violation(|| {
             let mut cluster = Cluster::new(seed, shape, false);

@@ -4,7 +4,7 @@
 use super::degraded::{SPREAD, play, run_faults, slow_site, steady};
 use crate::channel::{products, wechatpay};
 use crate::engine::capacity::ProviderRate;
-use crate::engine::{Input, KeyVerdicts, Level, signer};
+use crate::engine::{Input, KeyVerdicts, signer};
 use crate::worker::sim::cluster::{Cluster, LONG_FAULT_US};
 use crate::worker::sim::faults::{Fault, Victim};
 use crate::worker::sim::setup::{MS, SECOND, Shape};
@@ -17,11 +17,6 @@ fn cut_link(a: u8, b: u8) -> [Fault; 2] {
     [(a, b), (b, a)].map(|(from, to)| Fault::CutLink { from, to, for_us: LONG_FAULT_US })
 }
 
-/// Returns a cluster at format level 7, whose sites do not yet share a table of what they reach.
-fn without_table() -> Shape {
-    Shape::of(3).steady(Level::known(7).unwrap())
-}
-
 #[test]
 fn a_site_without_providers_hands_over_until_it_has_recovered() {
     play(steady(), |cluster| {
@@ -29,14 +24,6 @@ fn a_site_without_providers_hands_over_until_it_has_recovered() {
         assert!(impact.terms == 1 && impact.wait_max_us < 5 * SECOND);
         assert_eq!(cluster.leaders_after(9 * SECOND), [2, 2, 3], "on probation");
         assert_eq!(cluster.leaders_after(5 * SECOND), SPREAD);
-    });
-}
-
-#[test]
-#[should_panic(expected = "availability: payment")]
-fn without_the_table_a_site_without_providers_keeps_its_shards() {
-    play(without_table(), |cluster| {
-        run_faults(cluster, &[loses(1, 1), loses(1, 2)]);
     });
 }
 
@@ -95,14 +82,6 @@ fn all_merchants_are_served_at_both_ends_of_a_cut_link() {
             assert_eq!((impact.failed, impact.terms), (0, 0));
         });
     }
-}
-
-#[test]
-#[should_panic(expected = "availability: site")]
-fn without_the_table_a_cut_link_hides_leaders() {
-    play(without_table().with_witness(), |cluster| {
-        run_faults(cluster, &cut_link(1, 2));
-    });
 }
 
 #[test]
@@ -285,17 +264,6 @@ fn a_restarted_site_gets_its_shard_back_while_requests_fail_everywhere() {
     });
 }
 
-#[test]
-fn an_older_site_and_a_newer_one_do_not_pass_a_shard_back_and_forth() {
-    for older in [1, 3] {
-        play_busy(Shape::of(3).steady(Level::PROBES), &[1], |cluster| {
-            cluster.omit_health(older);
-            cluster.inject(loses(1, 2));
-            assert_eq!(cluster.leaders_under(&[1; 2], 7), [1, 2]);
-        });
-    }
-}
-
 fn isolate(site: u8, for_us: u64) -> Fault {
     Fault::Cut { victim: Victim::Site(site), to: true, from: true, for_us, hint: false }
 }
@@ -328,15 +296,5 @@ fn a_restarted_site_learns_the_lag_of_an_absent_one_from_the_others() {
         cluster.leaders_after(8 * SECOND);
         let lags = cluster.lags_of(3);
         assert!(lags.len() == 3 && lags.iter().all(|lag_s| *lag_s >= Some(9)), "{lags:?}");
-    });
-}
-
-#[test]
-fn the_lag_of_an_older_site_is_unknown() {
-    play_busy(Shape::of(3).steady(Level::PROBES), &[1], |cluster| {
-        cluster.omit_health(3);
-        cluster.leaders_under(&[1], 3);
-        assert_eq!(cluster.lags_of(3), [None; 3]);
-        assert_eq!(cluster.lags_of(1), [Some(0); 3]);
     });
 }
