@@ -289,8 +289,6 @@ pub enum AdminCommand {
         out_refund_no: Option<OutRefundNo>,
         /// The operators' ruling on whether the money moved.
         ruling: Ruling,
-        /// The operator's evidence.
-        note: Note,
     },
     /// Record a payment link. The response is its time of creation, Unix milliseconds.
     CreateLink(Box<crate::StaffLink>),

@@ -86,7 +86,7 @@ async fn preview(
     // Proposals are local to a site, so both operators must send theirs to the shard's leader.
     site.control.check_leads(Owner::Merchant(target.mch_id))?;
     let effect =
-        wait(site.control.command(operator, preview_command(target, decision, note))).await?;
+        wait(site.control.command(operator, preview_command(target, decision))).await?;
     let approval = Validity::current(site);
     proposals(site).drop_invalid(&target, |first| approval.is_valid(first.operator, first.expires));
     Ok(Preview { target, decision, note, effect })
@@ -114,9 +114,9 @@ fn proposals(context: &Context) -> MutexGuard<'_, Proposals> {
     context.proposals.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn preview_command(target: DecisionTarget, decision: Ruling, note: Note) -> AdminCommand {
+fn preview_command(target: DecisionTarget, decision: Ruling) -> AdminCommand {
     let DecisionTarget { mch_id, out_trade_no, out_refund_no } = target;
-    AdminCommand::PreviewDecision { mch_id, out_trade_no, out_refund_no, ruling: decision, note }
+    AdminCommand::PreviewDecision { mch_id, out_trade_no, out_refund_no, ruling: decision }
 }
 
 fn decide_command(

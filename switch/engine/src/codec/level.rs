@@ -203,6 +203,16 @@ impl Level {
         self.0 >= 12
     }
 
+    /// A restore opens a *window*: a period in which providers may know more than the log.
+    pub(crate) fn has_restore_windows(self) -> bool {
+        self.0 >= 9
+    }
+
+    /// The settings hold provider accounts' keys.
+    pub(crate) fn has_provider_keys(self) -> bool {
+        self.0 >= 12
+    }
+
     /// Operators can drain channels.
     pub(crate) fn drains_channels(self) -> bool {
         self.0 >= 6

@@ -253,21 +253,29 @@ impl World {
         Self::at_level(Level::FIRST, config, None)
     }
 
+    /// A world whose records are applied by the rules of an older level. Its leader decides by
+    /// today's, so use it only for records that the old leader wrote in the same way.
     pub fn at_level(level: Level, config: EngineConfig, mutation: Option<Mutation>) -> Self {
-        let mut world = Self::blank(config, mutation);
+        let mut world = Self::following(config);
+        world.engine.mutation = mutation;
+        for channel in &mut world.engine.config.channels {
+            channel.rules.hashed_refund_ids &= level.survives_restores();
+        }
         world.raise(level);
+        world.lead();
+        if !level.names_channels() {
+            world.propose();
+        }
         world.put_merchant(merchant());
         world.run_until_idle();
         world
     }
 
-    /// The leader of an empty log.
-    pub fn blank(config: EngineConfig, mutation: Option<Mutation>) -> Self {
-        let mut engine = Engine::new(config.clone());
-        engine.mutation = mutation;
-        let mut world = Self {
+    /// A follower of an empty log.
+    pub fn following(config: EngineConfig) -> Self {
+        Self {
+            engine: Engine::new(config.clone()),
             config,
-            engine,
             now: Now { mono_us: SECOND, wall_us: START_WALL },
             out: Outputs::default(),
             log: Vec::new(),
@@ -276,15 +284,14 @@ impl World {
             wait_us: 0,
             signed_ms: 0,
             store: Store::default(),
-        };
-        world.lead();
-        world
+        }
     }
 
     /// Raises the format level, unless it is already as high.
     pub fn raise(&mut self, level: Level) {
         if self.engine.level() < level {
-            self.engine.raise_level(level, Namespace::NONE, self.now, &mut self.out);
+            Record::Level(level.number(), Namespace::NONE)
+                .append(self.now.wall_us, &mut self.out.block);
             assert!(self.commit());
         }
     }
@@ -705,9 +712,7 @@ impl World {
     /// As [`Self::restore_at`], with new transaction IDs from `first`, which also dates the restore.
     pub fn restore_with_ids(&mut self, blocks: usize, first: u64) {
         self.log.truncate(blocks);
-        for record in
-            [Record::Level(Level::RESTORES.number(), Namespace::NONE), Record::FirstId(first)]
-        {
+        for record in [Record::Level(5, Namespace::NONE), Record::FirstId(first)] {
             let mut block = Vec::new();
             record.append(self.now.wall_us, &mut block);
             self.log.push(block);
@@ -720,7 +725,7 @@ impl World {
     pub fn restore_with_hold(&mut self, blocks: usize) {
         let (operator, channel) = (ShortText::EMPTY, self.config.channels.len() as u16);
         let held = self.config.channels.iter().filter(|it| it.rules.held_after_restore);
-        let mut records = vec![Record::Level(Level::RESTORE_WINDOWS.number(), Namespace::NONE)];
+        let mut records = vec![Record::Level(Level::FLOOR.number(), Namespace::NONE)];
         records.extend(held.flat_map(|it| ChannelDrain::hold(it.id)).map(Record::ChannelDrain));
         let backup = self.replay(blocks);
         let step = RestoreStep::Open {

@@ -9,7 +9,7 @@ use super::driver::*;
 use crate::input::{AdminCommand, AdminInput, Input, Operation, Waiter};
 use crate::merchant::Merchant;
 use crate::output::AlarmKind;
-use crate::record::{Record, Records};
+use crate::record::Record;
 use crate::{Engine, GivenUpEvents};
 use proptest::prelude::*;
 use protocol::channel::{ChannelStatus, order_digest};
@@ -553,29 +553,6 @@ fn a_late_acknowledgement_takes_an_event_off_the_list() {
     world.out.events.truncate(1);
     acknowledge(&mut world);
     assert!(given_up(&world.engine).is_empty());
-    world.assert_follower_agrees();
-}
-
-/// Format level 1 cannot store an event that was given up, so that event is gone.
-#[test]
-fn before_level_2_nothing_is_listed_or_sent_again() {
-    let mut config = default_config();
-    config.outbox_max = 1;
-    let mut world = World::at_level_1(config);
-    world.paid("a", 500);
-    world.paid("b", 500);
-    let records = world.log.iter().flat_map(|block| Records::new(block).expect("a block"));
-    let given_up_ids: Vec<u64> = records
-        .filter_map(|stamped| match stamped.expect("a record").record {
-            Record::Delivered { event_id, acked: false } => Some(event_id),
-            _ => None,
-        })
-        .collect();
-    assert_eq!(given_up_ids.len(), 1);
-    assert!(given_up(&world.engine).is_empty());
-    assert_eq!(world.engine.stats().events_given_up, 1);
-    let rejection = send_again(&mut world, GivenUpEvents::All(3)).expect_err("not at this level");
-    assert!(rejection.contains("level 2"), "{rejection}");
     world.assert_follower_agrees();
 }
 

@@ -288,7 +288,7 @@ fn the_encoding_of_a_final_payment_is_stable() {
     let level = crate::Level::known(4).expect("released");
     let mut world = World::at_level(level, config(vec![channel(1)]), None);
     paid(&mut world, &["a"]);
-    world.refund("a", "r", 40);
+    world.refund_with_reason("a", "r", 40, "");
     world.run_until_idle();
     let send = world.sent(Operation::FollowUp);
     world.feed(Input::Evidence { operation: send.operation, evidence: success(&send, 40) });

@@ -1,14 +1,14 @@
 //! Replays the frozen logs of every format level, and continues their open work.
 
-use super::driver::{SECOND, World, full_import};
+use super::driver::{SECOND, START_WALL, World, full_import};
 use super::replicas::{chunks, evictable_rows};
 use crate::input::{AdminCommand, Input, Operation};
-use crate::record::Records;
+use crate::record::{Record, Records};
 use crate::testing::Random;
 use crate::testing::frozen::{Run, runs};
 use crate::testing::mix::Mix;
 use crate::testing::model::{Business, FailureMode, Product, Shape};
-use crate::{Engine, EngineConfig, Level, Namespace, Now, Outputs};
+use crate::{Engine, EngineConfig, Namespace, Now, Outputs};
 use protocol::channel::ChannelStatus;
 
 fn product(name: &str) -> Option<Product> {
@@ -28,12 +28,28 @@ fn config(run: &Run) -> EngineConfig {
     shape.config(Mix::EVEN, &mut Random::new(0))
 }
 
-/// Hashes the state after each block, and the final payments, which a checkpoint may omit.
+fn level_record(at_us: u64) -> Vec<u8> {
+    let mut block = Vec::new();
+    Record::Level(14, Namespace::NONE).append(at_us, &mut block);
+    block
+}
+
+/// Starts an engine from a checkpoint of the old level, and raises it.
+fn raised_copy(run: &Run, old: &Engine) -> Engine {
+    let mut copy = Engine::restore(config(run), chunks(old)).unwrap();
+    let (block, out) = (level_record(START_WALL), &mut Outputs::default());
+    copy.apply(old.applied() + 1, 0, &block, Now::default(), out).unwrap();
+    copy
+}
+
+/// Hashes the state after each block, as it is and raised, and the final payments, which a
+/// checkpoint may omit.
 fn hash_states(run: &Run) -> String {
     let (mut engine, mut states) = (Engine::new(config(run)), Vec::new());
     for (index, block) in (1..).zip(&run.log) {
         engine.apply(index, 0, block, Now::default(), &mut Outputs::default()).unwrap();
         states.extend(engine.state_hash());
+        states.extend(raised_copy(run, &engine).state_hash());
     }
     states.extend(evictable_rows(&engine));
     hashing::Sha256::digest(&states)[..16].iter().map(|byte| format!("{byte:02x}")).collect()
@@ -52,20 +68,13 @@ fn every_levels_log_leads_to_the_states_that_it_did() {
 
 /// Starts a site from the first `blocks` blocks, raises the level, and leads.
 fn upgraded(run: &Run, blocks: usize) -> World {
-    let mut world = World::blank(config(run), None);
+    let mut world = World::following(config(run));
     world.log = run.log[..blocks].to_vec();
     let stamps = world.log.iter().flat_map(|block| Records::new(block).unwrap());
     world.now.wall_us = stamps.map(|it| it.unwrap().at_us).max().unwrap();
-    // A site that starts from a checkpoint of the old level must reach the same state.
-    let mut late = Engine::restore(config(run), chunks(&world.replay(blocks))).unwrap();
-    if run.level < Level::NEWEST {
-        let mut block = Vec::new();
-        let record = crate::record::Record::Level(Level::NEWEST.number(), Namespace::NONE);
-        record.append(world.now.wall_us, &mut block);
-        late.apply(blocks as u64 + 1, 0, &block, Now::default(), &mut Outputs::default()).unwrap();
-        world.log.push(block);
-    }
-    assert_eq!(late.state_hash(), world.replay(world.log.len()).state_hash(), "{}", run.hash);
+    let copy = raised_copy(run, &world.replay(blocks));
+    world.log.push(level_record(START_WALL));
+    assert_eq!(copy.state_hash(), world.replay(blocks + 1).state_hash(), "{}", run.hash);
     world.crash_at(world.log.len());
     world.engine.site.shard0.newest_restore = world.engine.newest_restore();
     // These are rejected unless the log ends in a restore's window.

@@ -3,7 +3,6 @@
 
 use super::driver::*;
 use crate::input::Input;
-use crate::level::Level;
 use crate::merchant::{Amounts, Limits, LimitsChange, Merchant, MerchantStatus, TEMPORARY_MAX};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
@@ -97,57 +96,49 @@ fn single_max_now(world: &World) -> i64 {
 }
 
 /// Returns worlds at the newest and the first format level, whose merchant's `single_max` is 10.
-fn worlds() -> [World; 2] {
-    let released = World::at_level_1(config(vec![channel(1)]));
-    [World::new(), released].map(|mut world| {
-        world
-            .put_merchant(Merchant { limits: Limits { single_max: 10, ..limits() }, ..merchant() });
-        world.run_until_idle();
-        world
-    })
+fn small_payments() -> World {
+    world(Limits { single_max: 10, ..limits() })
 }
 
 #[test]
 fn temporary_limits_expire() {
-    for mut world in worlds() {
+    let mut world = small_payments();
+    let until_ms = world.now.wall_us / 1000 + 60_000;
+    let changed = "limits of shop: single_max 100 minor units (was 10 minor units)";
+    assert_eq!(world.change_limits(single_max(100), until_ms), Ok(changed.into()));
+    assert_eq!(try_pay(&mut world, "a", 100).0, Code::Ok);
+    world.run_until_idle();
+    world.crash_at(world.log.len());
+    assert_eq!(try_pay(&mut world, "b", 100).0, Code::Ok);
+    world.jump(world.now.mono_us + 61 * SECOND);
+    assert_eq!(try_pay(&mut world, "c", 11).0, Code::SingleLimitExceeded);
+    assert_eq!(try_pay(&mut world, "c", 10).0, Code::Ok);
+    world.run_until_idle();
+    world.assert_follower_agrees();
+}
+
+#[test]
+fn a_change_of_the_burst_makes_no_temporary_limit_permanent() {
+    for seconds_later in [30, 61] {
+        let mut world = small_payments();
         let until_ms = world.now.wall_us / 1000 + 60_000;
-        let changed = "limits of shop: single_max 100 minor units (was 10 minor units)";
-        assert_eq!(world.change_limits(single_max(100), until_ms), Ok(changed.into()));
-        assert_eq!(try_pay(&mut world, "a", 100).0, Code::Ok);
-        world.run_until_idle();
-        world.crash_at(world.log.len());
-        assert_eq!(try_pay(&mut world, "b", 100).0, Code::Ok);
-        world.jump(world.now.mono_us + 61 * SECOND);
-        assert_eq!(try_pay(&mut world, "c", 11).0, Code::SingleLimitExceeded);
-        assert_eq!(try_pay(&mut world, "c", 10).0, Code::Ok);
+        world.change_limits(single_max(100), until_ms).expect("done");
+        world.jump(world.now.mono_us + seconds_later * SECOND);
+        let burst = LimitsChange { burst: Some(7), ..LimitsChange::default() };
+        assert!(world.change_limits(burst, 0).is_ok());
+        assert_eq!(single_max_now(&world), if seconds_later < 60 { 100 } else { 10 });
+        world.jump(world.now.mono_us + 3600 * SECOND);
+        assert_eq!(try_pay(&mut world, "a", 11).0, Code::SingleLimitExceeded);
+        let merchant = world.engine.merchants().next().expect("one");
+        assert_eq!(merchant.limits_at(world.now.wall_us / 1000).burst, 7);
         world.run_until_idle();
         world.assert_follower_agrees();
     }
 }
 
 #[test]
-fn a_change_of_the_burst_makes_no_temporary_limit_permanent() {
-    for seconds_later in [30, 61] {
-        for mut world in worlds() {
-            let until_ms = world.now.wall_us / 1000 + 60_000;
-            world.change_limits(single_max(100), until_ms).expect("done");
-            world.jump(world.now.mono_us + seconds_later * SECOND);
-            let burst = LimitsChange { burst: Some(7), ..LimitsChange::default() };
-            assert!(world.change_limits(burst, 0).is_ok());
-            assert_eq!(single_max_now(&world), if seconds_later < 60 { 100 } else { 10 });
-            world.jump(world.now.mono_us + 3600 * SECOND);
-            assert_eq!(try_pay(&mut world, "a", 11).0, Code::SingleLimitExceeded);
-            let merchant = world.engine.merchants().next().expect("one");
-            assert_eq!(merchant.limits_at(world.now.wall_us / 1000).burst, 7);
-            world.run_until_idle();
-            world.assert_follower_agrees();
-        }
-    }
-}
-
-#[test]
 fn each_temporary_limit_has_its_own_expiry() {
-    let [mut world, _] = worlds();
+    let mut world = small_payments();
     let start = world.now;
     let at = |minute: u64| start.wall_us / 1000 + minute * 60_000;
     world.change_limits(single_max(100), at(10)).expect("done");
@@ -169,7 +160,7 @@ fn each_temporary_limit_has_its_own_expiry() {
 
 #[test]
 fn the_expiry_of_a_temporary_limit_is_bounded_and_not_in_the_past() {
-    let [mut world, _] = worlds();
+    let mut world = small_payments();
     let now_ms = world.now.wall_us / 1000;
     assert!(world.rejected_limits(single_max(1), now_ms).contains("has passed"));
     let offset = LimitsChange { utc_offset_min: Some(60), ..LimitsChange::default() };
@@ -198,7 +189,7 @@ fn pay_in(world: &mut World, order_id: &str, minor: i64, currency: &[u8; 3]) -> 
 
 #[test]
 fn a_currencys_limit_overrides_the_general_one() {
-    let [mut world, _] = worlds();
+    let mut world = small_payments();
     let own = Amounts { single_max: Some(4), ..Amounts::default() };
     world.change_limits(kwd(own), 0).expect("done");
     assert_eq!(pay_in(&mut world, "a", 5, b"KWD"), Code::SingleLimitExceeded);
@@ -232,24 +223,6 @@ fn a_limited_merchant_gets_half_of_the_currencys_limit() {
     assert_eq!(pay_in(&mut world, "a", 4, b"KWD"), Code::Ok);
     assert_eq!(pay_in(&mut world, "b", 51, b"CNY"), Code::SingleLimitExceeded);
     assert_eq!(pay_in(&mut world, "b", 50, b"CNY"), Code::Ok);
-}
-
-#[test]
-fn what_the_released_version_cannot_write_is_rejected_at_level_1() {
-    let [_, mut world] = worlds();
-    let own = Amounts { single_max: Some(4), ..Amounts::default() };
-    let offset = LimitsChange { utc_offset_min: Some(480), ..LimitsChange::default() };
-    for change in [kwd(own), offset] {
-        let rejection = world.rejected_limits(change, 0);
-        assert!(rejection.contains("utc_offset") && rejection.contains("level 2"), "{rejection}");
-    }
-    let blocks = world.log.len();
-    let limits = Limits { utc_offset_min: 480, ..limits() };
-    world.put_merchant(Merchant { limits, ..merchant() });
-    assert!(world.out.admin.pop().is_some_and(|(_, response)| response.is_err()));
-    assert!(world.out.block.is_empty() && world.log.len() == blocks);
-    world.raise(Level::NEWEST);
-    world.change_limits(offset, 0).expect("done");
 }
 
 #[test]

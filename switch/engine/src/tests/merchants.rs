@@ -6,7 +6,7 @@ use crate::merchant::{
     AddressRange, Amounts, KeyKind, Limits, LimitsChange, Merchant, MerchantKey, MerchantStatus,
 };
 use crate::settings::{Edit, Owner, RewrappedKeys, Settings};
-use crate::{AdminError, Engine, Given, IfExists, Level};
+use crate::{AdminError, Engine, Given, IfExists};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Code, OrderState};
 use protocol::id::MchId;
@@ -130,10 +130,7 @@ fn a_dormant_and_suspended_merchant_must_be_resumed_twice() {
 }
 
 #[test]
-fn suspending_needs_its_format_level_and_a_known_merchant() {
-    let mut released = World::at_level_1(config(vec![channel(1)]));
-    let rejection = suspend(&mut released, "anna", "n").expect_err("level 1");
-    assert!(rejection.contains("admin level raise"), "{rejection}");
+fn suspending_needs_a_known_merchant() {
     let mch_id = MchId::parse(b"nobody").expect("valid");
     let command =
         AdminCommand::SuspendMerchant { mch_id, note: super::driver::note("n"), suspended: true };
@@ -188,19 +185,17 @@ fn only_a_replacement_removes_the_last_key() {
 
 #[test]
 fn a_stated_limit_applies_at_once_despite_a_temporary_one() {
-    for level in [Level::FIRST, Level::NEWEST] {
-        let mut world = World::at_level(level, config(vec![channel(1)]), None);
-        world.put_merchant(merchant());
-        let (now_ms, hour_ms) = (START_WALL / 1000, 3_600_000);
-        let ban = LimitsChange { refund_per_minute: Some(0), ..LimitsChange::default() };
-        let raise = LimitsChange { refund_per_minute: Some(503), burst: Some(7), ..ban };
-        submit(&mut world, limit(raise, now_ms + hour_ms));
-        submit(&mut world, merge(Vec::new(), Given { limits: vec![ban], ..Given::default() }));
-        let after = committed(&mut world);
-        let permanent = Limits { refund_per_minute: 0, ..limits() };
-        assert_eq!(after.limits, permanent);
-        assert_eq!(*after.limits_at(now_ms), Limits { burst: 7, ..permanent });
-    }
+    let mut world = World::with(config(vec![channel(1)]));
+    world.put_merchant(merchant());
+    let (now_ms, hour_ms) = (START_WALL / 1000, 3_600_000);
+    let ban = LimitsChange { refund_per_minute: Some(0), ..LimitsChange::default() };
+    let raise = LimitsChange { refund_per_minute: Some(503), burst: Some(7), ..ban };
+    submit(&mut world, limit(raise, now_ms + hour_ms));
+    submit(&mut world, merge(Vec::new(), Given { limits: vec![ban], ..Given::default() }));
+    let after = committed(&mut world);
+    let permanent = Limits { refund_per_minute: 0, ..limits() };
+    assert_eq!(after.limits, permanent);
+    assert_eq!(*after.limits_at(now_ms), Limits { burst: 7, ..permanent });
 }
 
 #[test]
@@ -223,37 +218,31 @@ fn an_entry_undoes_no_change_that_is_only_proposed() {
 
 #[test]
 fn an_entry_keeps_temporary_limits() {
-    for level in [Level::FIRST, Level::NEWEST] {
-        let mut world = World::at_level(level, config(vec![channel(1)]), None);
-        world.put_merchant(merchant());
-        let hours = |count: u64| START_WALL / 1000 + count * 3_600_000;
-        let ban = LimitsChange { refund_per_minute: Some(0), ..LimitsChange::default() };
-        submit(&mut world, limit(ban, hours(2)));
-        if level != Level::FIRST {
-            let amounts = Amounts { single_max: Some(4), ..Amounts::default() };
-            let dinars = LimitsChange { currency: Currency::new(*b"KWD"), ..Default::default() };
-            let yuan = LimitsChange { currency: Some(cny()), ..Default::default() };
-            submit(&mut world, limit(LimitsChange { amounts, ..yuan }, 0));
-            submit(&mut world, limit(LimitsChange { clear_overrides: true, ..yuan }, hours(1)));
-            submit(&mut world, limit(LimitsChange { amounts, ..dinars }, hours(3)));
-        }
-        let before = committed(&mut world);
-        assert_eq!(before.temporary.len(), if level == Level::FIRST { 1 } else { 3 });
-        submit(&mut world, new_keys(2));
-        submit(&mut world, new_keys(3));
-        assert_eq!(committed(&mut world), Merchant { keys: keys(3), ..before });
-    }
+    let mut world = World::with(config(vec![channel(1)]));
+    world.put_merchant(merchant());
+    let hours = |count: u64| START_WALL / 1000 + count * 3_600_000;
+    let ban = LimitsChange { refund_per_minute: Some(0), ..LimitsChange::default() };
+    submit(&mut world, limit(ban, hours(2)));
+    let amounts = Amounts { single_max: Some(4), ..Amounts::default() };
+    let dinars = LimitsChange { currency: Currency::new(*b"KWD"), ..Default::default() };
+    let yuan = LimitsChange { currency: Some(cny()), ..Default::default() };
+    submit(&mut world, limit(LimitsChange { amounts, ..yuan }, 0));
+    submit(&mut world, limit(LimitsChange { clear_overrides: true, ..yuan }, hours(1)));
+    submit(&mut world, limit(LimitsChange { amounts, ..dinars }, hours(3)));
+    let before = committed(&mut world);
+    assert_eq!(before.temporary.len(), 3);
+    submit(&mut world, new_keys(2));
+    submit(&mut world, new_keys(3));
+    assert_eq!(committed(&mut world), Merchant { keys: keys(3), ..before });
 }
 
 #[test]
-fn a_merchant_gets_the_clusters_offset_if_the_format_level_can_store_it() {
-    for (level, expected) in [(Level::FIRST, 0), (Level::NEWEST, 480)] {
-        let config = crate::EngineConfig { utc_offset_min: 480, ..config(vec![channel(1)]) };
-        let mut world = World::at_level(level, config, None);
-        let limits = Limits { utc_offset_min: Limits::CLUSTER_OFFSET, ..limits() };
-        world.put_merchant(Merchant { limits, ..merchant() });
-        assert_eq!(committed(&mut world).limits.utc_offset_min, expected);
-    }
+fn a_merchant_gets_the_clusters_offset() {
+    let config = crate::EngineConfig { utc_offset_min: 480, ..config(vec![channel(1)]) };
+    let mut world = World::with(config);
+    let limits = Limits { utc_offset_min: Limits::CLUSTER_OFFSET, ..limits() };
+    world.put_merchant(Merchant { limits, ..merchant() });
+    assert_eq!(committed(&mut world).limits.utc_offset_min, 480);
 }
 
 #[test]

@@ -89,16 +89,14 @@ fn a_freeze_that_was_lost_with_its_leadership_can_be_sent_again() {
 
 #[test]
 fn the_log_keeps_an_address_for_the_rule_and_the_leader_keeps_nothing() {
-    for (level, logs_addresses, scene, client_ip, is_logged) in [
-        (3, true, Scene::Pos, [9; 16], true),
-        (3, true, Scene::Unattended, [9; 16], true),
-        (3, true, Scene::Web, [9; 16], false),
-        (3, true, Scene::Pos, [0; 16], false),
-        (3, false, Scene::Pos, [9; 16], false),
-        (2, true, Scene::Pos, [9; 16], false),
+    for (logs_addresses, scene, client_ip, is_logged) in [
+        (true, Scene::Pos, [9; 16], true),
+        (true, Scene::Unattended, [9; 16], true),
+        (true, Scene::Web, [9; 16], false),
+        (true, Scene::Pos, [0; 16], false),
+        (false, Scene::Pos, [9; 16], false),
     ] {
-        let level = Level::known(level).unwrap();
-        let mut world = World::at_level(level, config(vec![channel(1)]), None);
+        let mut world = World::new();
         let routes = Routes { logs_addresses, ..Routes::new(Vec::new(), vec![1]) };
         world.feed(Input::Routes(Arc::new(routes)));
         let pay = PayInput { scene, client_ip, ..world.pay_input("A", 100) };

@@ -6,7 +6,7 @@ use crate::keys::{Slot, Version};
 use crate::merchant::{KeyKind, Merchant, MerchantKey};
 use crate::record::Records;
 use crate::settings::{Change, Edit, Kind, Owner, RewrappedKeys, Settings};
-use crate::{Engine, IfExists, Level, RejectKind};
+use crate::{Engine, IfExists, RejectKind};
 use protocol::id::MchId;
 
 const CONFLICT: &str = RejectKind::Conflict.message();
@@ -142,45 +142,15 @@ fn settings_always_fit_into_a_record_and_a_checkpoint() {
 }
 
 #[test]
-fn settings_need_level_8() {
-    let mut world = World::at_level(Level::known(7).unwrap(), config(vec![channel(1)]), None);
-    assert!(send(&mut world, creation()).unwrap_err().contains("needs format level 8"));
-    assert!(world.out.block.is_empty());
-}
-
-#[test]
-fn receiver_requests_and_stores_need_level_9() {
-    for kind in [Kind::ReceiverRequest, Kind::AccountProposal, Kind::Acceptance, Kind::Store] {
-        let mut world = World::at_level(Level::known(8).unwrap(), config(vec![channel(1)]), None);
-        let (owner, change) = (Owner::Merchant(mch()), Change::set(kind, "", "a", b""));
-        assert!(commit(&mut world, owner, change.clone()).unwrap_err().contains("level 9"));
-        world.raise(Level::NEWEST);
-        commit(&mut world, owner, change).unwrap();
-        assert!(restored(&world).settings(owner).unwrap().get(kind, "").is_some());
-    }
-}
-
-#[test]
-fn enforcing_the_staff_list_needs_level_9() {
-    let mut world = World::at_level(Level::known(8).unwrap(), config(vec![channel(1)]), None);
-    let change = Change::set(Kind::Policy, crate::settings::LISTED_STAFF, "on", b"");
-    assert!(commit(&mut world, Owner::CLUSTER, change.clone()).unwrap_err().contains("level 9"));
-    world.raise(Level::NEWEST);
-    commit(&mut world, Owner::CLUSTER, change).unwrap();
-}
-
-#[test]
-fn a_rewrap_needs_level_9_and_never_brings_back_a_replaced_key() {
+fn a_rewrap_never_brings_back_a_replaced_key() {
     let keys = |byte| vec![MerchantKey { key_id: 1, kind: KeyKind::Ed25519, material: vec![byte] }];
     let rewrap = |seen, new| Edit {
         rewrapped: Some(RewrappedKeys { seen: keys(seen), new: keys(new) }),
         ..Edit::new(Owner::Merchant(mch()), Settings::default(), Vec::new())
     };
-    let mut world = World::at_level(Level::known(8).unwrap(), config(vec![channel(1)]), None);
+    let mut world = World::new();
     world.put_merchant(Merchant { keys: keys(1), ..merchant() });
     world.run_until_idle();
-    assert!(send(&mut world, rewrap(1, 9)).unwrap_err().contains("level 9"));
-    world.raise(Level::NEWEST);
 
     world.put_merchant(Merchant { keys: keys(2), ..merchant() });
     assert_eq!(send(&mut world, rewrap(1, 9)).unwrap_err(), CONFLICT, "it is proposed");
@@ -211,11 +181,9 @@ fn store_keys(world: &mut World, account: usize, version: Option<u64>) {
 }
 
 #[test]
-fn provider_keys_need_level_12_and_an_unchanged_account() {
-    let mut world = World::at_level(Level::known(11).unwrap(), config(vec![channel(1)]), None);
+fn provider_keys_need_an_unchanged_account() {
+    let mut world = World::new();
     let [first, stale, other] = [1, 1, 2].map(|account| keys_edit(&world, account, Some(5)));
-    assert!(send(&mut world, first.clone()).unwrap_err().contains("level 12"));
-    world.raise(Level::NEWEST);
     let changes = [first.changes.clone(), vec![token("a")]].concat();
     assert!(send(&mut world, Edit { changes, ..first.clone() }).is_err());
     assert!(send(&mut world, Edit { owner: Owner::Merchant(mch()), ..first.clone() }).is_err());

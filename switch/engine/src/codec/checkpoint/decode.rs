@@ -200,10 +200,10 @@ impl Restore {
                 each(self, Self::read_head)?;
                 self.stage = Stage::Items;
             }
-            Stage::Items if is_kind(Kind::Window) && self.state.level >= Level::RESTORE_WINDOWS => {
+            Stage::Items if is_kind(Kind::Window) && self.state.level.has_restore_windows() => {
                 each(self, |this, b| this.state.read_window(b))?
             }
-            Stage::Items if is_kind(Kind::Keys) && self.state.level >= Level::PROVIDER_KEYS => {
+            Stage::Items if is_kind(Kind::Keys) && self.state.level.has_provider_keys() => {
                 each(self, |this, b| this.state.keys.read_account(b))?
             }
             Stage::Items if is_kind(Kind::Merchants) => each(self, Self::load_merchant)?,

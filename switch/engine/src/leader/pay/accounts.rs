@@ -20,7 +20,6 @@ use crate::settings::Kind;
 use crate::state::Accounts;
 use crate::{ACCOUNT_MAX, Engine, RejectKind, Rejection, is_account};
 use protocol::code::Method;
-use protocol::id::{MchId, ShortText};
 use protocol::money::Amount;
 use std::sync::Arc;
 

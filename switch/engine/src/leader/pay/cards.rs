@@ -71,12 +71,7 @@ impl Engine {
 
     /// Takes the trace number for a record about to be proposed; `None` at other channels.
     #[inline]
-    pub(crate) fn take_trace(
-        &mut self,
-        channel: u16,
-        now: Now,
-        out: &mut Outputs,
-    ) -> Option<u32> {
+    pub(crate) fn take_trace(&mut self, channel: u16, now: Now, out: &mut Outputs) -> Option<u32> {
         let shards = self.cards(channel)?.shards;
         if let Some(range) = self.trace_usage(channel, now)?.new_range {
             self.leader.traces.set_range(channel, range);

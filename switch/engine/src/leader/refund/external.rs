@@ -112,8 +112,7 @@ impl Engine {
         let order = &self.state.orders[sequence];
         let counts = order.attempt.ordinal == attempt
             && !matches!(order.state, OrderState::Failed | OrderState::Closed);
-        counts
-            .then(|| order.refunded - self.external_total(sequence, RefundOrigin::Chargeback))
+        counts.then(|| order.refunded - self.external_total(sequence, RefundOrigin::Chargeback))
     }
 
     /// Whether a restore may have lost refunds. If one were recorded as external and the merchant

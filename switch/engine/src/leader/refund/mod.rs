@@ -17,7 +17,6 @@ use crate::merchant::MerchantStatus;
 use crate::order::{Class, FollowUp, FollowUpKind, REVERSAL_ORDINAL};
 use crate::output::{AlarmKind, Outputs, Priority, Reply, Send, raise};
 use crate::record::{FollowUpOutcome, FollowUpStart, Record, RefundedBy};
-use crate::text::WireReason;
 use crate::{Engine, Mutation};
 use protocol::channel::{ChannelRequest, ChannelStatus};
 use protocol::code::{Code, Method, OrderState, Reason, RefundState};
@@ -25,7 +24,6 @@ use protocol::id::OutRefundNo;
 use protocol::message::kind::QUERY_SHARE;
 use protocol::money::Amount;
 use protocol::text;
-use std::borrow::Cow;
 
 /// A follow-up to propose.
 #[derive(Clone, Copy)]

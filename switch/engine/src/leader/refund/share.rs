@@ -237,8 +237,7 @@ impl Engine {
     /// frozen.
     fn may_share_adopted(&self, sequence: u64, is_share: bool) -> bool {
         let order = &self.state.orders[sequence];
-        self.shares_at(order.merchant, order.attempt.channel)
-            || !is_share
+        self.shares_at(order.merchant, order.attempt.channel) || !is_share
     }
 
     /// The ordinals that a payment has left, apart from those that its refunds may need.

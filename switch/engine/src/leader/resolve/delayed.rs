@@ -118,8 +118,8 @@ impl Engine {
     /// Returns for how much longer a charge may execute, if it may. Without its channel's settings,
     /// any recurring payment may have the longest deadline.
     pub(crate) fn executes_for_us(&self, order: &Order) -> Option<u64> {
-        let may_be_delayed = self.channel(order.attempt.channel).is_none()
-            && order.scene == Scene::Recurring;
+        let may_be_delayed =
+            self.channel(order.attempt.channel).is_none() && order.scene == Scene::Recurring;
         let longest_us = order.attempt.began_ms.saturating_mul(1000) + EXECUTES_WITHIN_MAX_US;
         let until_us = self.executes_until_us(order).or(may_be_delayed.then_some(longest_us))?;
         until_us.checked_sub(self.now.wall_us).filter(|left_us| *left_us > 0)

@@ -16,11 +16,6 @@ impl Engine {
         self.leader.resolver.cases.get(case).is_some_and(|open| open.sends.is_first())
     }
 
-    pub(crate) fn awaits_first_response(&self, case: u32) -> bool {
-        let open = self.leader.resolver.cases.get(case);
-        open.is_some_and(|open| open.requests.pending().is_some() && open.sends.is_first())
-    }
-
     /// Notes an unsent reversal or refund. If it was the only one, the next is not a repeat.
     pub(crate) fn on_copy_unsent(&mut self, case: u32) {
         let Some(open) = self.leader.resolver.cases.get(case) else { return };

@@ -531,8 +531,7 @@ impl Engine {
             // The provider closes only unpaid orders, so a success is final.
             reversal_rejected: reversal_rejected || self.has_offers(channel.id),
             reversal_open: self.reversal_is_open(case),
-            reopens: order.attempt.class == Class::BudgetSpent
-                && !outlasted_reversals,
+            reopens: order.attempt.class == Class::BudgetSpent && !outlasted_reversals,
             reversal_started: order.attempt.reversal_started,
             void_by_reversal: false,
             final_by_state: channel.rules.final_by_state,
@@ -584,9 +583,7 @@ impl Engine {
             amount: statement.amount,
             channel_ref: self.reference_to_record(sequence, to, statement),
             offer: statement.offer.clone().filter(|_| to == AttemptState::Awaiting),
-            discount: statement
-                .discount
-                .filter(|_| to == AttemptState::Succeeded),
+            discount: statement.discount.filter(|_| to == AttemptState::Succeeded),
         };
         match statement.class {
             Class::Integrity => raise(out, AlarmKind::Integrity, sequence, outcome.attempt),

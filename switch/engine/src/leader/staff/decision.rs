@@ -134,12 +134,7 @@ impl Engine {
             Subject::Attempt(sequence) => {
                 let order = &self.state.orders[sequence];
                 let requested = self.unconfirmed_capture(sequence).unwrap_or(order.amount);
-                check_charge_decision(
-                    &order.attempt,
-                    requested,
-                    order.currency,
-                    choice,
-                )
+                check_charge_decision(&order.attempt, requested, order.currency, choice)
             }
             Subject::FollowUp(slot) => match self.state.orders.follow_ups.get(slot) {
                 Some(refund) => check_follow_up_decision(refund, choice, self.is_on_hold(refund)),
@@ -256,8 +251,7 @@ impl Engine {
             (_, class) => class,
         };
         let is_new = (known.class, known.charged) != (class, charged);
-        if known.state != AttemptState::Manual || !is_new
-        {
+        if known.state != AttemptState::Manual || !is_new {
             return;
         }
         let integrity = statement.class == Class::Integrity;

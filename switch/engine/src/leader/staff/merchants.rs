@@ -8,7 +8,7 @@ use super::check_limits;
 use super::merge::{Given, temporary_changes};
 use crate::merchant::{Limits, Merchant, replaces_freeze};
 use crate::record::{
-    KEY_MATERIAL_MAX, KEYS_MAX, LimitsEdit, LimitsPut, MerchantPut, RANGES_MAX, Record, Suspend,
+    KEY_MATERIAL_MAX, KEYS_MAX, LimitsEdit, MerchantPut, RANGES_MAX, Record, Suspend,
 };
 use crate::{Engine, Now, Outputs, RejectKind, Rejection};
 use protocol::id::{MchId, ShortText};

@@ -184,7 +184,6 @@ impl Engine {
                 out_trade_no,
                 out_refund_no,
                 ruling: choice,
-                note,
             } => {
                 let subject =
                     self.find_undecided(&mch_id, &out_trade_no, out_refund_no.as_ref())?;

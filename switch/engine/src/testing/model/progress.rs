@@ -69,8 +69,7 @@ impl Model {
     /// Checks that an undisturbed sale is not MANUAL, because all its requests got responses. Runs
     /// with a restore are exempt.
     pub(super) fn check_doubt(&self, sale: usize, view: &OrderView) {
-        let is_certain = self.sales[sale].clocks.disturbed_until_us == 0
-            && !self.is_restored();
+        let is_certain = self.sales[sale].clocks.disturbed_until_us == 0 && !self.is_restored();
         // `escalates_early` makes attempts MANUAL after a minute, and a payer can take longer. The
         // refund of an orphan (a charge that succeeded after its attempt ended) is MANUAL if the
         // provider declines it.

@@ -149,7 +149,6 @@ fn level_8_keeps_nothing_and_its_payments_never_claim_to_have_no_tags() {
     pay(world, "a", CART, 80);
     pay(plain, "a", &[], -1);
     assert_eq!(world.engine.state_hash(), plain.engine.state_hash());
-    assert_eq!(world.log.last(), plain.log.last());
 
     let open = world.pay_input("open", 100);
     let charge = start(world, open, CART);

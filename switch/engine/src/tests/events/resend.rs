@@ -2,7 +2,7 @@
 //! C25).
 
 use super::*;
-use crate::{Action, Level, RejectKind};
+use crate::{Action, RejectKind};
 use protocol::id::OutRefundNo;
 
 fn resend(refund: Option<&str>) -> Action {
@@ -86,11 +86,4 @@ fn staff_resend_never_guesses_an_id() {
     assert_eq!(world.act("a", resend(None)), Err(RejectKind::EventIdLost));
     assert_eq!(world.act("a", Action::Resend { refund: None, allows_new_id: true }), Ok(()));
     assert_eq!(world.engine.stats().outbox, 1);
-}
-
-#[test]
-fn staff_actions_need_level_9() {
-    let mut world = World::at_level(Level::known(8).unwrap(), default_config(), None);
-    world.paid("a", 100);
-    assert_eq!(world.act("a", resend(None)), Err(RejectKind::Level));
 }

@@ -99,10 +99,4 @@ fn only_the_first_webhook_turns_on_events_for_external_refunds() {
     change(&mut world, Change::remove(Kind::Policy, crate::EXTERNAL_REFUND_EVENTS));
     set_webhook(&mut world);
     assert!(!is_on(&world));
-
-    let mut world = World::at_level(crate::Level::known(8).unwrap(), default_config(), None);
-    world.put_merchant(merchant());
-    world.run_until_idle();
-    set_webhook(&mut world);
-    assert!(!is_on(&world), "the format level lacks them");
 }

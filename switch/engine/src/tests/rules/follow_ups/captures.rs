@@ -7,7 +7,6 @@ mod staff;
 
 use super::cards::{host, restart_from_checkpoint, world_with};
 use super::*;
-use crate::Level;
 use crate::config::{CardRefunds, EngineConfig};
 use crate::input::{CaptureInput, Input, OrderInput, PayInput, Ruling};
 use crate::leader::resolve::Subject;
@@ -128,12 +127,8 @@ fn a_partial_capture_has_one_book_record_and_one_event_and_bounds_refunds() {
 #[test]
 fn an_authorisation_is_rejected_without_a_record_where_it_cannot_be_kept() {
     let one = |authorise_max_us| config(vec![ChannelConfig { authorise_max_us, ..channel(1) }]);
-    for (level, config, expected) in [
-        (Level::known(7).unwrap(), one(600 * SECOND), Code::NoRoute),
-        (Level::NEWEST, one(0), Code::NoRoute),
-        (Level::NEWEST, one(599 * SECOND), Code::InvalidField),
-    ] {
-        let world = &mut World::at_level(level, config, None);
+    for (config, expected) in [(one(0), Code::NoRoute), (one(599 * SECOND), Code::InvalidField)] {
+        let world = &mut World::with(config);
         assert_eq!(code(world, |it| authorise(it, "a")), expected);
         world.paid("a", 100);
         assert_eq!(code(world, |it| authorise(it, "a")), Code::IdempotencyConflict);

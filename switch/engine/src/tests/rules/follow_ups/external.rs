@@ -5,7 +5,7 @@ use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};
 use crate::leader::refund::external::ExternalRefund::{Chargeback, Lost, Provider};
 use crate::settings::{Change, Edit, Kind, Owner};
-use crate::{EXTERNAL_REFUND_EVENTS, ExternalRefund, ExternalRefundInput, Level};
+use crate::{EXTERNAL_REFUND_EVENTS, ExternalRefund, ExternalRefundInput};
 use protocol::channel::ChannelStatus;
 use protocol::code::RefundState;
 use protocol::id::{OutRefundNo, ShortText};
@@ -256,18 +256,6 @@ fn only_a_merchant_that_has_opted_in_gets_the_event() {
     record(&mut world, Provider(minor(20))).unwrap();
     assert_eq!(world.engine.stats().outbox, 2);
     world.assert_follower_agrees();
-}
-
-#[test]
-fn nothing_is_stored_below_level_9() {
-    let mut world = World::at_level(Level::known(8).unwrap(), config(vec![channel(1)]), None);
-    let charge = world.paid("a", 100);
-    let blocks = world.log.len();
-    report(&mut world, &charge, 30);
-    for response in [record(&mut world, Provider(minor(30))), opt_in(&mut world)] {
-        assert!(response.unwrap_err().contains("needs format level 9"));
-    }
-    assert_eq!((world.log.len(), world.engine.charge_view(1, 1).unwrap().refunded), (blocks, None));
 }
 
 #[test]

@@ -102,23 +102,18 @@ fn a_share_waits_a_minute_and_has_a_book_record_but_no_event() {
 
 #[test]
 fn a_waiting_share_raises_no_alarm_after_a_failover() {
-    for level in [Level::known(12).unwrap(), Level::NEWEST] {
-        let channel = ChannelConfig { share_after_us: 3_600 * SECOND, ..sharing(1) };
-        let world = &mut World::at_level(level, config(vec![channel]), None);
-        world.put_account(None, "1900000109").unwrap();
-        pay_tagged(world);
-        let charge = world.sent(Operation::Charge);
-        world.respond(&charge, Success);
-        share(world, "s", 30);
-        restart_from_checkpoint(world);
-        if level < Level::NEWEST {
-            responds(world, QUERY_SHARE, NotFound);
-        }
-        world.advance(3_590 * SECOND);
-        world.assert_nothing_sent();
-        responds(world, SHARE, Success);
-        assert!(world.out.alarms.is_empty());
-    }
+    let channel = ChannelConfig { share_after_us: 3_600 * SECOND, ..sharing(1) };
+    let world = &mut World::with(config(vec![channel]));
+    world.put_account(None, "1900000109").unwrap();
+    pay_tagged(world);
+    let charge = world.sent(Operation::Charge);
+    world.respond(&charge, Success);
+    share(world, "s", 30);
+    restart_from_checkpoint(world);
+    world.advance(3_590 * SECOND);
+    world.assert_nothing_sent();
+    responds(world, SHARE, Success);
+    assert!(world.out.alarms.is_empty());
 }
 
 #[test]
@@ -224,17 +219,11 @@ fn shares_of_one_payment_are_sent_three_seconds_apart() {
 }
 
 #[test]
-fn the_tag_needs_a_sharing_channel_and_its_level() {
+fn the_tag_needs_a_sharing_channel() {
     let world = &mut world_with(vec![provider(1)]);
     let call = pay_tagged(world);
     assert_eq!(world.order_reply(call).unwrap().code, Code::NoRoute);
     world.assert_nothing_sent();
-
-    let world = &mut World::at_level(Level::known(7).unwrap(), config(vec![sharing(1)]), None);
-    world.out.admin.clear();
-    world.put_account(None, "1900000109").unwrap();
-    let call = pay_tagged(world);
-    assert_eq!(world.order_reply(call).unwrap().code, Code::NoRoute);
 }
 
 #[test]

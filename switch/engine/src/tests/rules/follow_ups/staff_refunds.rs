@@ -6,7 +6,7 @@ use super::*;
 use crate::input::{AdminCommand, AdminInput, Input};
 use crate::record::Records;
 use crate::text::WireReason;
-use crate::{AdminError, AdminResult, Level, RejectKind, StaffRefund};
+use crate::{AdminError, AdminResult, RejectKind, StaffRefund};
 use protocol::channel::ChannelStatus;
 use protocol::code::{Method, RefundState};
 use protocol::id::{OutRefundNo, ShortText};
@@ -14,8 +14,8 @@ use protocol::money::Amount;
 
 const REFUNDS_CHANGED: &str = RejectKind::RefundsChanged.message();
 
-fn paid_at(level: Level) -> World {
-    let mut world = World::at_level(level, config(vec![channel(1), channel(2)]), None);
+fn paid() -> World {
+    let mut world = World::with(config(vec![channel(1), channel(2)]));
     world.paid("a", 100);
     world.out.admin.clear();
     world
@@ -53,7 +53,7 @@ pub(crate) fn rejection(world: &mut World, id: &str, minor: i64, seen: i64) -> S
 
 #[test]
 fn a_double_click_and_a_second_clerk_refund_nothing_more() {
-    let mut world = paid_at(Level::NEWEST);
+    let mut world = paid();
     for id in ["r1", "r1", "r2"] {
         request(&mut world, id, 30, 0);
     }
@@ -76,7 +76,7 @@ fn a_double_click_and_a_second_clerk_refund_nothing_more() {
 
 #[test]
 fn an_uncommitted_refund_of_the_merchant_stops_the_clerk() {
-    let mut world = paid_at(Level::NEWEST);
+    let mut world = paid();
     world.refund("a", "by-merchant", 30);
     assert!(rejection(&mut world, "r1", 30, 0).starts_with(REFUNDS_CHANGED));
 }
@@ -84,7 +84,7 @@ fn an_uncommitted_refund_of_the_merchant_stops_the_clerk() {
 #[test]
 fn a_retry_after_a_failover_refunds_once() {
     for kept in [false, true] {
-        let mut world = paid_at(Level::NEWEST);
+        let mut world = paid();
         request(&mut world, "r1", 30, 0);
         world.hand_over(kept);
         assert_eq!(responses(&mut world), [Err(AdminError::NotLeader)]);
@@ -96,7 +96,7 @@ fn a_retry_after_a_failover_refunds_once() {
 
 #[test]
 fn a_retry_of_a_declined_refund_is_no_success() {
-    let mut world = paid_at(Level::NEWEST);
+    let mut world = paid();
     request(&mut world, "r1", 30, 0);
     responses(&mut world);
     let send = world.sent(Operation::FollowUp);
@@ -105,15 +105,12 @@ fn a_retry_of_a_declined_refund_is_no_success() {
 }
 
 #[test]
-fn the_record_names_the_clerk_and_needs_level_8() {
-    let mut world = paid_at(Level::NEWEST);
+fn the_record_names_the_clerk() {
+    let mut world = paid();
     request(&mut world, "r1", 30, 0);
     let mut dump = String::new();
     Records::new(&world.out.block).unwrap().next().unwrap().unwrap().to_json(&mut dump);
     assert!(dump.contains(r#""operator":"mei""#) && dump.contains(r#""out_trade_no":"a""#));
-
-    let mut world = paid_at(Level::known(7).unwrap());
-    assert!(rejection(&mut world, "r1", 30, 0).contains("needs format level 8"));
 }
 
 #[test]
@@ -133,7 +130,7 @@ fn a_card_number_in_the_reason_of_a_card_refund_is_rejected_as_such() {
 
 #[test]
 fn the_refundable_amount_counts_only_committed_refunds_and_needs_the_lease() {
-    let mut world = paid_at(Level::NEWEST);
+    let mut world = paid();
     let read = |world: &World| {
         let payment = world.engine.refund_view(mch(), no("a"))?;
         let states = [30, 31].map(|minor| payment.state_of(&refund("r1", minor, 0)));

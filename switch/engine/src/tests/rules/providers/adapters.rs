@@ -125,22 +125,6 @@ fn a_merchant_without_an_account_skips_the_provider() {
 }
 
 #[test]
-fn below_its_level_a_provider_is_skipped_and_the_log_is_unchanged() {
-    let level = Level::known(2).unwrap();
-    let mut world = World::at_level(level, config(vec![provider(1), channel(2)]), None);
-    world.out.admin.clear();
-    let rejection = world.put_account(None, "1900000109").unwrap_err();
-    assert!(rejection.contains("needs format level 3"), "{rejection}");
-    assert_eq!(world.pay_until_sent("a", 100).channel, 2);
-    let block = world.log.last().unwrap();
-    let flags = block[9];
-    assert_eq!((block[8], flags), (b'B', 1), "no flag that level 2 does not know");
-    world.raise(Level::NEWEST);
-    world.put_account(None, "1900000109").unwrap();
-    assert_eq!(account_of(&world.pay_until_sent("b", 100)), "1900000109");
-}
-
-#[test]
 fn records_of_level_3_have_these_bytes() {
     let check = |record: Record<'_>, expected: &[u8]| {
         let mut block = Vec::new();

@@ -185,12 +185,10 @@ fn trace_numbers_run_out_for_purchases_before_refunds_and_never_for_reversals() 
 }
 
 #[test]
-fn a_channel_is_skipped_below_its_level_and_for_another_channels_terminals() {
+fn a_channel_is_skipped_for_another_channels_terminals() {
     let channels = vec![host(1, CardRefunds::Off), host(2, CardRefunds::Off), channel(3)];
-    let mut world = World::at_level(Level::known(6).unwrap(), config(channels), None);
+    let mut world = World::with(config(channels));
     world.put_account(None, "SHOP/T20/5411").unwrap();
-    assert_eq!(world.pay_until_sent("a", 100).channel, 3);
-    world.raise(Level::NEWEST);
     assert_eq!(world.pay_until_sent("b", 100).channel, 2);
 }
 

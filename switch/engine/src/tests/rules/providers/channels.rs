@@ -160,31 +160,13 @@ fn an_invalid_rename_is_rejected_with_the_reason() {
         let rejection = rename(&mut world, channel_id, name).expect_err("a rejection");
         assert!(rejection.contains(why), "{rejection}");
     }
-    let mut released = World::at_level_1(config(vec![channel(1)]));
-    let rejection = rename(&mut released, 1, "new-name").expect_err("a rejection");
-    assert!(rejection.contains("needs format level 2"), "{rejection}");
-}
-
-/// Format level 1 has no channel names, so none is written or compared.
-#[test]
-fn at_level_1_channel_ids_have_no_names() {
-    let mut world = World::at_level_1(config(vec![channel(1)]));
-    world.pay_until_sent("a", 100);
-    restart_with(&mut world, vec![named(1, "another")]);
-    world.sent(Operation::Query);
-    assert_eq!(world.engine.channel_names().iter().len(), 0);
-    world.raise(Level::NEWEST);
-    world.run_until_idle();
-    let names: Vec<_> = world.engine.channel_names().iter().map(|known| known.name).collect();
-    assert_eq!(names, [short("another")]);
-    world.assert_follower_agrees();
 }
 
 #[test]
 fn a_shard_follows_the_channel_names_of_shard_0() {
     let mut first = World::with(config(vec![channel(1), channel(2)]));
     // Only shard 0 knows the names. A site that lists them in another order must not log its own.
-    let mut world = World::at_level_1(config(vec![named(1, "channel-2"), named(2, "channel-1")]));
+    let mut world = World::following(config(vec![named(1, "channel-2"), named(2, "channel-1")]));
     let sync_names = |world: &mut World, first: &World| {
         let names = Arc::clone(first.engine.channel_names());
         world.engine.sync_channel_names(&names, world.now, &mut world.out);
@@ -192,6 +174,7 @@ fn a_shard_follows_the_channel_names_of_shard_0() {
     };
     sync_names(&mut world, &first);
     world.raise(Level::NEWEST);
+    world.lead();
     world.run_until_idle();
     assert!(!world.engine.channels_match());
     assert_eq!(world.engine.channel_names().iter().len(), 0);

@@ -2,7 +2,6 @@
 
 use super::adapters::{next, provider, world_with};
 use super::*;
-use crate::Level;
 use protocol::channel::ChannelStatus;
 use protocol::code::{OrderState, Reason, RefundState};
 use protocol::message::{OrderReply, RetryAdvice};
@@ -69,28 +68,25 @@ fn an_order_that_gets_no_offer_fails_with_its_code() {
 }
 
 #[test]
-fn retry_advice_is_stored_from_level_8_and_never_shown_as_part_of_the_code() {
+fn retry_advice_is_stored_and_never_shown_as_part_of_the_code() {
     let advice = Some(RetryAdvice::Authenticate);
-    for (level, expected) in [(7, None), (8, advice)] {
-        let level = Level::known(level).unwrap();
-        let mut world = World::at_level(level, config(vec![channel(1)]), None);
-        let charge = world.pay_until_sent("a", 100);
-        let declined = Evidence::Response {
-            status: ChannelStatus::Declined,
-            detail: 0,
-            charge_no: charge.request.charge_no,
-            amount: 0,
-            currency: cny(),
-            channel_ref: with_advice(short("1A"), advice),
-            discount: None,
-        };
-        world.evidence(charge.operation, declined);
-        world.crash_at(world.log.len());
-        assert_shown(&mut world, OrderState::Failed, Reason::ChannelDeclined, "1A");
-        let (request, mut body) = (world.send_query("a"), Vec::new());
-        world.take_reply(request).unwrap().encode(&mut body);
-        assert_eq!(RetryAdvice::of(OrderReply::decode_with_parts(&body).unwrap().1), expected);
-    }
+    let mut world = World::with(config(vec![channel(1)]));
+    let charge = world.pay_until_sent("a", 100);
+    let declined = Evidence::Response {
+        status: ChannelStatus::Declined,
+        detail: 0,
+        charge_no: charge.request.charge_no,
+        amount: 0,
+        currency: cny(),
+        channel_ref: with_advice(short("1A"), advice),
+        discount: None,
+    };
+    world.evidence(charge.operation, declined);
+    world.crash_at(world.log.len());
+    assert_shown(&mut world, OrderState::Failed, Reason::ChannelDeclined, "1A");
+    let (request, mut body) = (world.send_query("a"), Vec::new());
+    world.take_reply(request).unwrap().encode(&mut body);
+    assert_eq!(RetryAdvice::of(OrderReply::decode_with_parts(&body).unwrap().1), advice);
 }
 
 #[test]

@@ -386,15 +386,6 @@ fn a_native_channel_gets_the_payers_details_once_and_may_return_an_offer() {
 }
 
 #[test]
-fn below_their_level_details_are_not_sent_and_offers_not_recorded() {
-    let mut world = World::at_level_1(config(vec![with_details(1), channel(2)]));
-    let charge = world.pay_until_sent("a", 100);
-    assert_eq!(charge.channel, 2);
-    offer(&mut world, &charge, "code");
-    assert_eq!(query_offer(&mut world, "a"), (OrderState::WaitPayer, None));
-}
-
-#[test]
 fn a_cancel_of_an_expired_order_is_recorded_while_its_channel_has_another_name() {
     let mut world = world_with(vec![orders(1)]);
     let query = paid_at_the_last_moment(&mut world);

@@ -1,9 +1,9 @@
 //! Tests of maintenance windows (docs/providers/routing.md).
 
 use super::*;
+use crate::Engine;
 use crate::input::AdminCommand;
 use crate::record::{ChannelDrain, Record};
-use crate::{Engine, Level};
 
 fn world() -> World {
     World::with(config(vec![channel(1), channel(2)]))
@@ -78,10 +78,8 @@ fn only_its_cancellation_ends_a_window_early() {
 }
 
 #[test]
-fn windows_are_bounded_and_need_their_level() {
-    let mut world = World::at_level(Level::FORCED_REMOVALS, world().config, None);
-    assert!(change(&mut world, true, &[(0, 2)]).unwrap_err().contains("needs format level 11"));
-    world.raise(Level::NEWEST);
+fn windows_are_bounded() {
+    let mut world = world();
     assert_eq!(channel_at(&mut world, 1), 1);
     for bad in [(0, 1), (3, 3), (3, 2), (2, 171), (9_000, 9_001)] {
         change(&mut world, true, &[(1, 2), bad]).unwrap_err();

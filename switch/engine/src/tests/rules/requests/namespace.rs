@@ -13,8 +13,12 @@ const OURS: Namespace = Namespace::from_bytes(*b"0123456789abcdef");
 
 /// Proposes the namespace, and gives the merchant an account.
 fn with_namespace(mut world: World) -> World {
-    world.engine.raise_level(Level::NEWEST, OURS, world.now, &mut world.out);
+    crate::record::Record::Level(Level::NEWEST.number(), OURS)
+        .append(world.now.wall_us, &mut world.out.block);
     world.run_until_idle();
+    if !world.engine.leads() {
+        world.lead();
+    }
     world.put_merchant(merchant());
     world.run_until_idle();
     world.out.admin.clear();
@@ -23,7 +27,7 @@ fn with_namespace(mut world: World) -> World {
 }
 
 fn new_log(channels: Vec<ChannelConfig>) -> World {
-    with_namespace(World::blank(config(channels), None))
+    with_namespace(World::following(config(channels)))
 }
 
 fn masked(order: &str) -> [u8; 16] {

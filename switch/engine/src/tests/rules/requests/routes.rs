@@ -398,11 +398,9 @@ fn a_drained_channel_gets_everything_but_new_charges() {
 }
 
 #[test]
-fn a_drain_is_logged_and_checkpointed_from_its_level_on() {
+fn a_drain_is_logged_and_checkpointed() {
     let channels = || config(vec![channel(1), channel(2)]);
-    let mut world = World::at_level(Level::RESTORES, channels(), None);
-    assert!(world.drain(1, true).unwrap_err().contains("needs format level 6"));
-    world.raise(Level::NEWEST);
+    let mut world = World::with(channels());
     world.drain(1, true).unwrap();
     world.assert_follower_agrees();
     world.crash_at(world.log.len());
@@ -562,8 +560,6 @@ const SECOND_SET: &str = "wechatpay:b";
 #[test]
 fn a_merchant_with_its_own_account_gets_no_default_of_that_kind() {
     let config = config(vec![orders(1), in_set(orders(2), SECOND_SET)]);
-    let mut old = World::at_level(Level::FORCED_REMOVALS, config.clone(), None);
-    assert!(assign(&mut old, true, SECOND_SET, "2").unwrap_err().contains("format level 11"));
     let mut world = World::with(config);
     for (is_own, set, account, expected) in [
         (false, "wechatpay", "8", &[1][..]),
@@ -715,13 +711,13 @@ const TERMS: [(&str, &str); 4] = [
 const WITH_TERMS: Sale = Sale { terms: &TERMS, ..APP };
 
 /// The route has WeChat Pay, Alipay's second set, two channels of its first, and a native channel.
-fn with_agreements(level: Level) -> World {
+fn with_agreements() -> World {
     use switch_channel::alipay::{AGREEMENT, ORDER};
     let alipay = |at, contract| provider(at).under_contract("alipay", contract, String::new());
     let order = |at| alipay(at, &ORDER.contract);
     let mut channels = vec![orders(1), in_set(order(2), "alipay:b"), order(3), order(4)];
     channels.extend([channel(5), alipay(6, &AGREEMENT.contract)]);
-    let mut world = World::at_level(level, config(channels), None);
+    let mut world = World::with(config(channels));
     for (set, account) in [("wechatpay", "1"), ("alipay:b", "2"), ("alipay", "3")] {
         assign(&mut world, true, set, account).unwrap();
     }
@@ -734,7 +730,7 @@ fn with_agreements(level: Level) -> World {
 
 #[test]
 fn a_payment_with_an_agreement_goes_only_to_the_account_of_later_charges() {
-    let mut world = with_agreements(Level::NEWEST);
+    let mut world = with_agreements();
     assert_eq!(world.tries(Sale { wallets: "alipay", ..APP }), [2, 3, 4, 5]);
     assert_eq!(world.tries(WITH_TERMS), [3, 4]);
     assert_eq!(world.routed(Sale { wallets: "wechatpay", ..WITH_TERMS }), NO_ROUTE);
@@ -747,12 +743,11 @@ fn a_payment_with_an_agreement_goes_only_to_the_account_of_later_charges() {
         assert_eq!(world.routed(WITH_TERMS), NO_ROUTE, "{set}");
     }
     assert_eq!(World::with(config(vec![channel(1)])).routed(WITH_TERMS), NO_ROUTE);
-    assert_eq!(with_agreements(Level::known(11).unwrap()).routed(WITH_TERMS), NO_ROUTE);
 }
 
 #[test]
 fn a_leader_without_the_tags_does_not_fail_over_a_payment_with_an_agreement() {
-    let mut world = with_agreements(Level::NEWEST);
+    let mut world = with_agreements();
     let charge = world.start("a", WITH_TERMS).unwrap();
     world.engine.site.payers.clear();
     assign(&mut world, true, "alipay", "").unwrap();
@@ -762,7 +757,7 @@ fn a_leader_without_the_tags_does_not_fail_over_a_payment_with_an_agreement() {
 #[test]
 fn invalid_agreement_terms_are_rejected_by_name_instead_of_failing_over() {
     const PAST: [(&str, &str); 4] = [(TERMS[0].0, "2025-11-24"), TERMS[1], TERMS[2], TERMS[3]];
-    let mut world = with_agreements(Level::NEWEST);
+    let mut world = with_agreements();
     assert_eq!(world.routed(Sale { terms: &PAST, ..APP }), invalid(TERMS[0].0));
     assert_eq!(world.routed(Sale { terms: &WITH_TERMS.terms[..3], ..APP }), invalid(TERMS[3].0));
     assert_eq!(world.routed(Sale { terms: &TERMS, ..PAGE }), invalid("scene"));
@@ -771,7 +766,7 @@ fn invalid_agreement_terms_are_rejected_by_name_instead_of_failing_over() {
 
 #[test]
 fn every_attempt_with_an_agreement_is_found_at_its_former_account() {
-    let mut world = with_agreements(Level::NEWEST);
+    let mut world = with_agreements();
     let first = world.start("a", WITH_TERMS).unwrap();
     let second = world.next_charge(&first).unwrap();
     assign(&mut world, true, "alipay", "4").unwrap();

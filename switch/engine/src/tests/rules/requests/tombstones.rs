@@ -4,7 +4,7 @@
 use super::*;
 use crate::merchant::{Limits, Merchant};
 use crate::record::{Record, TombstonePut};
-use crate::{CheckpointProgress, Engine, Input, Level};
+use crate::{CheckpointProgress, Engine, Input};
 use protocol::code::{Code, OrderState, Reason};
 use protocol::id::TransactionId;
 use protocol::message::{OrderRef, kind};
@@ -162,11 +162,6 @@ fn c10_an_older_leaders_tombstone_becomes_a_marker_at_its_next_request() {
     world.assert_follower_agrees();
 }
 
-/// The last format level without markers.
-fn without_markers() -> World {
-    World::at_level(Level::PROBES, config(vec![channel(1)]), None)
-}
-
 #[test]
 fn c10_an_acknowledged_cancel_survives_any_crash() {
     let mut life = World::new();
@@ -202,43 +197,24 @@ fn c10_an_acknowledged_cancel_survives_any_crash() {
 }
 
 #[test]
-fn c10_below_level_9_an_order_id_is_free_again_once_no_delayed_pay_can_be_accepted() {
-    let mut world = without_markers();
-    world.close("a");
+fn c10_an_old_logs_tombstone_frees_its_order_id_when_it_expires() {
+    let mut world = World::new();
+    let until_ms = world.now.wall_us / 1000 + 600_000;
+    let put = crate::record::TombstonePut {
+        mch_id: mch(),
+        out_trade_no: no("a"),
+        signed_ms: 0,
+        until_ms,
+    };
+    crate::record::Record::Tombstone(put).append(world.now.wall_us, &mut world.out.block);
     world.run_until_idle();
-    world.advance(world.config.tombstone_us - SECOND);
+    world.advance(599 * SECOND);
     assert_eq!(world.query("a").state, OrderState::Closed);
     world.advance(SECOND);
     let request = world.send_query("a");
     assert_eq!(reply_to(&mut world, request), NOT_FOUND);
     assert!(pays(&mut world, "a", 0));
     assert_eq!(world.engine.state.tombstones.last(), None, "forgotten by the stamp of that record");
-    world.assert_follower_agrees();
-}
-
-#[test]
-fn c10_invented_order_ids_cannot_fill_memory_with_tombstones() {
-    let mut world = without_markers();
-    let all = (0..).map(|nth| world.close(&format!("n{nth}")));
-    let blocked = all.take(16_384).count();
-    world.run_until_idle();
-    assert_eq!(world.engine.state.tombstones.iter().count(), blocked);
-    world.advance(SECOND);
-    let request = world.close("more");
-    let reply = world.order_reply(request).expect("at once");
-    let left_ms = (world.config.tombstone_us / 1000 - 1000) as u32;
-    assert_eq!((reply.code, reply.retry_after_ms), (Code::RateLimited, left_ms));
-    // Pays still work, and so do cancels of known order IDs.
-    assert!(pays(&mut world, "more", 0));
-    let known = world.close("n7");
-    world.run_until_idle();
-    assert_eq!(reply_to(&mut world, known), CLOSED);
-    // The rejections end after the stated delay, although nothing was logged meanwhile.
-    world.advance(world.config.tombstone_us);
-    let request = world.close("later");
-    world.run_until_idle();
-    assert_eq!(reply_to(&mut world, request), CLOSED);
-    assert_eq!(world.engine.state.tombstones.iter().count(), 1);
     world.assert_follower_agrees();
 }
 
@@ -267,19 +243,12 @@ fn c10_cancels_of_unknown_ids_have_their_own_rate() {
 }
 
 #[test]
-fn c10_an_unknown_order_is_not_found_by_transaction_id_or_at_an_old_level() {
+fn c10_an_unknown_order_is_not_found_by_transaction_id() {
     let mut world = World::new();
     let mut input = world.order_input("a", kind::CLOSE);
     (input.order, input.digest) = (OrderRef::TransactionId(TransactionId::new(3, 9)), [0; 16]);
     world.feed(Input::Close(input));
     assert_eq!(reply_to(&mut world, input.origin.waiter.correlation), NOT_FOUND);
-    let mut world = World::at_level_1(config(vec![channel(1)]));
-    assert_eq!(world.engine.level(), Level::FIRST);
-    for request in [world.close("a"), world.reverse("a")] {
-        assert_eq!(reply_to(&mut world, request), NOT_FOUND);
-    }
-    assert!(!world.commit(), "the released version knows no record of it");
-    assert!(pays(&mut world, "a", 0));
 }
 
 #[test]
@@ -298,17 +267,15 @@ fn c10_refunds_get_the_same_replies_as_for_a_cancelled_payment() {
 }
 
 #[test]
-fn c10_a_new_leader_counts_only_old_levels_tombstones_as_refunds() {
-    for (level, code) in [(Level::PROBES, Some(Code::RateLimited)), (Level::NEWEST, None)] {
-        let mut world = World::at_level(level, config(vec![channel(1)]), None);
-        world.paid("paid", 100);
-        let limits = Limits { refund_per_minute: 1, burst: 1, ..limits() };
-        world.put_merchant(Merchant { limits, ..merchant() });
-        world.run_until_idle();
-        world.reverse("unknown");
-        world.run_until_idle();
-        world.crash_at(world.log.len());
-        let refund = world.refund("paid", "r", 1);
-        assert_eq!(world.refund_reply(refund).map(|it| it.code), code);
-    }
+fn c10_a_new_leader_counts_no_close_of_an_unknown_id_as_a_refund() {
+    let mut world = World::new();
+    world.paid("paid", 100);
+    let limits = Limits { refund_per_minute: 1, burst: 1, ..limits() };
+    world.put_merchant(Merchant { limits, ..merchant() });
+    world.run_until_idle();
+    world.reverse("unknown");
+    world.run_until_idle();
+    world.crash_at(world.log.len());
+    let refund = world.refund("paid", "r", 1);
+    assert_eq!(world.refund_reply(refund).map(|it| it.code), None);
 }

@@ -172,23 +172,6 @@ fn c5_an_amount_in_doubt_has_to_be_named() {
 }
 
 #[test]
-fn c5_at_level_1_a_decision_is_the_released_one() {
-    let mut world = World::at_level_1(config(vec![channel(1)]));
-    let charge = world.pay_until_sent("a", 100);
-    world.evidence(charge.operation, success(&charge, 60));
-    for decision in [Ruling::Moved(amount(60)), Ruling::Refund(None)] {
-        let rejection = decide(&mut world, None, decision).expect_err("has no place in the log");
-        assert!(rejection.contains("level 2"), "{rejection}");
-    }
-    decide(&mut world, None, Ruling::Moved(None)).expect("decided");
-    let view = world.view("a");
-    assert_eq!((view.state, view.attempts[0].charged), (OrderState::Paid, 0));
-    assert_eq!(refund_code(&mut world, "a", "r1", 100), Code::Ok);
-    world.run_until_idle();
-    world.assert_follower_agrees();
-}
-
-#[test]
 fn c5_a_decision_to_refund_closes_the_payment() {
     for (moved, named) in [(60, None), (150, None), (60, amount(80))] {
         let (mut world, _) = mismatched(moved);

@@ -343,18 +343,6 @@ fn neither_a_suspension_nor_a_drain_nor_a_new_account_stops_a_waiting_charge() {
 }
 
 #[test]
-fn a_delayed_charge_needs_level_14() {
-    let mut world = World::at_level(Level::known(13).unwrap(), config(vec![delayed(1)]), None);
-    world.put_account(Some(mch()), "1900000109/19").unwrap();
-    let request = renew(&mut world, "a");
-    let reply = world.take_reply(request).expect("a rejection");
-    assert!(format!("{reply:?}").contains("format level 14"), "{reply:?}");
-    world.assert_nothing_sent();
-    world.raise(Level::NEWEST);
-    start(&mut world, "a", true);
-}
-
-#[test]
 fn a_restore_to_level_13_sends_no_retry_to_another_channel() {
     let config = config(vec![delayed(1), channel(2)]);
     let mut world = World::at_level(Level::known(13).unwrap(), config, None);

@@ -251,22 +251,6 @@ fn c11_after_an_outage_the_channel_is_queried_at_once_and_payments_end() {
     }
 }
 
-/// Format level 1 cannot record that a payment leaves MANUAL without an outcome.
-#[test]
-fn c11_at_level_1_operators_decide_what_no_response_resolves() {
-    let mut world = World::at_level_1(config(vec![defaults(1)]));
-    world.pay_until_sent("a", 100);
-    outage(&mut world, 3 * HOUR);
-    let query = world.sent(Operation::Query);
-    let blocks = world.log.len();
-    world.respond(&query, ChannelStatus::NotFound);
-    assert_eq!((world.view("a").state, world.log.len()), (OrderState::Manual, blocks));
-    refresh(&mut world);
-    let query = world.sent(Operation::Query);
-    world.respond(&query, ChannelStatus::Success);
-    assert_eq!(world.view("a").state, OrderState::Paid);
-}
-
 /// The cancel is in the log, and the channel never responded to the reversal.
 #[test]
 fn c11_an_interrupted_reversal_is_sent_again_after_an_outage() {

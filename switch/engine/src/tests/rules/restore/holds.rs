@@ -157,7 +157,7 @@ fn a_drain_keeps_its_operator_and_time_after_a_restart() {
 #[test]
 fn an_operators_drain_outlasts_the_hold_from_level_11_on() {
     use crate::{Engine, Level, input::AdminCommand};
-    for level in [Level::FORCED_REMOVALS, Level::NEWEST] {
+    for level in [Level::known(10).unwrap(), Level::NEWEST] {
         for drained_before in 0..2 {
             let mut world = World::at_level(level, world().config, None);
             for recovery in 0..2 {

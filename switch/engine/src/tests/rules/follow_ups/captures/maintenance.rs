@@ -22,8 +22,8 @@ fn schedule(world: &mut World, scheduled: bool) {
     world.command(AdminCommand::PlanMaintenance { channel: 1, scheduled, periods }).unwrap();
 }
 
-fn refunding_at(level: Level, refunds: CardRefunds) -> World {
-    let mut world = World::at_level(level, config(vec![acquirer(refunds)]), None);
+fn refunding_by(refunds: CardRefunds) -> World {
+    let mut world = World::with(config(vec![acquirer(refunds)]));
     world.put_account(None, "SHOP/T1/5411").unwrap();
     world.paid("a", 100);
     schedule(&mut world, true);
@@ -33,7 +33,7 @@ fn refunding_at(level: Level, refunds: CardRefunds) -> World {
 }
 
 fn refunding() -> World {
-    refunding_at(Level::NEWEST, CardRefunds::Advice)
+    refunding_by(CardRefunds::Advice)
 }
 
 fn inconclusive(code: &str) -> Evidence {
@@ -80,22 +80,13 @@ fn an_unprocessed_refund_outlasts_the_window_under_any_leader() {
             (CardRefunds::Advice, Evidence::NotSent),
             (CardRefunds::Request, Evidence::NotSent),
         ] {
-            let world = &mut refunding_at(Level::NEWEST, refunds);
+            let world = &mut refunding_by(refunds);
             let copy = outlast(world, &result, change);
             assert_eq!(copy.provider.unwrap().may_be_retry, !result.is_unsent());
             assert_eq!(refund_state(world), RefundState::Success);
             assert!(world.log.len() < 100);
         }
     }
-}
-
-#[test]
-fn below_its_level_a_refund_outlasts_the_window_without_being_parked() {
-    let world = &mut refunding_at(Level::known(11).unwrap(), CardRefunds::Advice);
-    let blocks = world.log.len();
-    outlast(world, &inconclusive("91"), |_| {});
-    let later = world.log[blocks..].iter().flat_map(|it| crate::record::Records::new(it).unwrap());
-    assert!(later.map(|it| it.unwrap().record.name()).all(|it| it != "refund_reopened"));
 }
 
 #[test]
@@ -129,7 +120,7 @@ fn a_refund_that_may_be_booked_keeps_its_limit() {
         assert_eq!(refund_state(world), RefundState::Manual);
         assert_eq!(fail_until(world, 7 * HOUR_S, &inconclusive("91")), 0);
     }
-    let world = &mut refunding_at(Level::NEWEST, CardRefunds::Request);
+    let world = &mut refunding_by(CardRefunds::Request);
     assert_eq!(fail_until(world, 7 * HOUR_S, &inconclusive("91")), 1);
     assert_eq!(refund_state(world), RefundState::Manual);
 }
@@ -173,7 +164,7 @@ fn new_refunds_are_rejected_only_while_the_acquirer_fails() {
 
 #[test]
 fn refunds_are_tried_again_although_no_retry_can_detect_the_recovery() {
-    let world = &mut refunding_at(Level::NEWEST, CardRefunds::Request);
+    let world = &mut refunding_by(CardRefunds::Request);
     for age_s in [100, 200] {
         fail_until(world, age_s, &inconclusive("91"));
         assert_eq!(refund_code(world, "a", &format!("r{age_s}"), 1), Code::Ok);

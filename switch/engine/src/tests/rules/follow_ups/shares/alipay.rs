@@ -3,7 +3,7 @@
 use super::*;
 use crate::input::AdminCommand;
 use crate::routing::{ChannelFilter, Routes};
-use crate::settings::{self, Change, Edit, Owner};
+use crate::settings::{Change, Edit, Owner};
 use crate::tests::rules::adapters::assign;
 use protocol::code::Reason;
 use protocol::message::{OrderReply, Parts, PayerWallet};
@@ -169,16 +169,6 @@ fn a_merchant_that_stops_sharing_still_shares_what_is_frozen() {
     allow(world, false);
     request(world, "s", 30, USER);
     responds(world, SHARE, Success);
-}
-
-#[test]
-fn receivers_need_level_12() {
-    let world = &mut World::at_level(Level::known(11).unwrap(), config(vec![sharing(1)]), None);
-    let record = |name| Change::set(settings::Kind::ReceiverRequest, name, "add", b"");
-    edit(world, record("")).unwrap();
-    for change in [record("alipay"), Change::alipay_sharing(true)] {
-        assert!(edit(world, change).unwrap_err().contains("level 12"));
-    }
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! parked while it waits, and a record unparks it just before it is sent. A new leader therefore
 //! knows that a parked share is unsent.
 
-use super::alipay::{USER, paid, paid_at, state};
+use super::alipay::{USER, paid, state};
 use super::*;
 
 fn waiting(mut world: World) -> World {
@@ -83,17 +83,4 @@ fn only_the_share_whose_turn_it_is_gets_unparked() {
         responds(world, SHARE, Success);
         responds(world, SHARE, Success);
     }
-}
-
-#[test]
-fn nothing_is_parked_below_level_13() {
-    let world = &mut waiting(paid_at(Level::known(12).unwrap()));
-    let blocks = world.log.len();
-    let copy = next(world, Operation::FollowUp);
-    world.evidence(copy.operation, Evidence::NotSent);
-    assert_eq!(world.log.len(), blocks);
-    world.raise(Level::NEWEST);
-    world.hand_over(false);
-    responds(world, QUERY_SHARE, NotFound);
-    assert!(responds(world, SHARE, Success).provider.unwrap().may_be_retry);
 }

@@ -188,20 +188,16 @@ fn a_share_that_is_open_in_the_backup_is_only_queried_regardless_of_clocks() {
 }
 
 #[test]
-fn a_restore_below_level_13_counts_before_and_after_the_level_rises() {
-    let released = Level::known(12).unwrap();
-    for level in [released, Level::NEWEST] {
-        let world = &mut paid_at(released);
-        request(world, "s", 30, USER);
-        restore(world);
-        request(world, "later", 30, USER);
-        world.run_until_idle();
-        world.raise(level);
-        let sent = serve_missing(world);
-        assert!(sent.contains(&2) && !sent.contains(&1), "{sent:?}");
-        assert_eq!(state(world), RefundState::Manual);
-        world.assert_follower_agrees();
-    }
+fn a_share_that_was_open_in_a_backup_of_level_12_is_not_sent_again() {
+    let world = &mut paid_at(Level::known(12).unwrap());
+    request(world, "s", 30, USER);
+    restore(world);
+    request(world, "later", 30, USER);
+    world.run_until_idle();
+    let sent = serve_missing(world);
+    assert!(sent.contains(&2) && !sent.contains(&1), "{sent:?}");
+    assert_eq!(state(world), RefundState::Manual);
+    world.assert_follower_agrees();
 }
 
 /// Responds "not found" for an hour. Returns the ordinals of the follow-ups that were sent.

@@ -7,17 +7,16 @@
 //! payment's 600 s, and twice that transit time.
 
 use super::*;
-use crate::Level;
 use crate::tests::rules::cards::restart_from_checkpoint;
 use protocol::channel::ChannelStatus::{NotFound, Pending, Reversed, Success, Unavailable};
 use switch_channel::alipay;
 
 /// The first attempt's response is lost, its close fails, and the second attempt is paid.
-fn paid_on_second_attempt(level: Level) -> World {
+fn paid_on_second_attempt() -> World {
     // The channel follows Alipay's contract. "wechatpay" only names its account set, because
     // `put_account` always assigns to that set. The account's number is arbitrary.
     let channel = provider(1).under_contract("wechatpay", &alipay::ORDER.contract, String::new());
-    let mut world = World::at_level(level, config(vec![channel]), None);
+    let mut world = World::with(config(vec![channel]));
     world.put_account(None, "1900000109").unwrap();
     let pay = crate::input::PayInput { notify: false, ..world.pay_input("a", 100) };
     world.feed(Input::Pay(pay));
@@ -67,22 +66,16 @@ fn assert_is_over(world: &mut World) {
 #[test]
 fn any_leader_retries_the_close_until_the_trade_is_closed_absent_or_refunded() {
     type Change = fn(&mut World);
-    let changes: [(Level, Change); 5] = [
-        // Format level 11 is the last that does not log abandoned trades, so its leader must stay.
-        (Level::known(11).unwrap(), |_| {}),
-        (Level::NEWEST, |_| {}),
-        (Level::NEWEST, |it| it.hand_over(false)),
-        (Level::NEWEST, |it| it.crash_at(it.log.len())),
-        (Level::NEWEST, restart_from_checkpoint),
-    ];
-    for (level, change) in changes {
+    let changes: [Change; 4] =
+        [|_| {}, |it| it.hand_over(false), |it| it.crash_at(it.log.len()), restart_from_checkpoint];
+    for change in changes {
         for (close, query) in [
             (Reversed, Pending),
             (Unavailable, Reversed),
             (NotFound, NotFound),
             (Unavailable, Success),
         ] {
-            let world = &mut paid_on_second_attempt(level);
+            let world = &mut paid_on_second_attempt();
             change(world);
             // For 60 s the request that creates the trade may still arrive, so "not found" proves
             // nothing yet.
@@ -102,7 +95,7 @@ fn an_expired_trade_needs_a_response_or_else_an_operator() {
     // channel's `manual_after_us` (7,200 s) and a last pause of up to a quarter of that. The alarm
     // `Unverified` then asks an operator to check whether the trade was paid.
     for (query, seconds) in [(Pending, 130), (Unavailable, 9_200)] {
-        let world = &mut paid_on_second_attempt(Level::NEWEST);
+        let world = &mut paid_on_second_attempt();
         // One second before it expires, the trade still counts as open at its channel.
         run(world, 719, Unavailable, query);
         assert_eq!(world.engine.channel_uses()[0].open, 1);
@@ -114,7 +107,7 @@ fn an_expired_trade_needs_a_response_or_else_an_operator() {
 
 #[test]
 fn a_refund_waits_until_the_end_of_an_abandoned_trade_is_committed() {
-    let world = &mut paid_on_second_attempt(Level::NEWEST);
+    let world = &mut paid_on_second_attempt();
     let close = next(world, Operation::Reverse);
     world.sent(Operation::Query);
     // This response proposes the record that ends the trade and lets the payment leave memory.

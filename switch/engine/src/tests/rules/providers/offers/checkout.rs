@@ -8,7 +8,6 @@ mod links;
 mod terms;
 
 use super::*;
-use crate::Level;
 use crate::input::{AdminCommand, AdminInput, PayInput};
 use crate::merchant::{Limits, Merchant};
 use crate::order::PayFlags;
@@ -241,41 +240,35 @@ fn only_wallets_with_offers_are_listed_and_used() {
 }
 
 #[test]
-fn h5_is_switched_off_only_from_level_9() {
-    for (level, expected) in [(8, ""), (9, "alipay")] {
-        let mut world =
-            World::at_level(Level::known(level).unwrap(), config(vec![orders(1)]), None);
-        let changes = vec![Change::h5("alipay", false), Change::h5("wechatpay", true)];
-        let edit = Edit::new(Owner::Merchant(mch()), Default::default(), changes);
-        let command = AdminCommand::EditSettings(Box::new(edit));
-        world.feed(Input::Admin(AdminInput { ticket: 3, operator: short("anna"), command }));
-        world.run_until_idle();
-        let body = send_as(&mut world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
-        assert_eq!(body.rare.unwrap().without_h5.wallets().collect::<String>(), expected);
-    }
+fn h5_is_switched_off_for_one_wallet() {
+    let mut world = World::with(config(vec![orders(1)]));
+    let changes = vec![Change::h5("alipay", false), Change::h5("wechatpay", true)];
+    let edit = Edit::new(Owner::Merchant(mch()), Default::default(), changes);
+    let command = AdminCommand::EditSettings(Box::new(edit));
+    world.feed(Input::Admin(AdminInput { ticket: 3, operator: short("anna"), command }));
+    world.run_until_idle();
+    let body = send_as(&mut world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
+    assert_eq!(body.rare.unwrap().without_h5.wallets().collect::<String>(), "alipay");
 }
 
 #[test]
-fn a_profile_offers_an_accounts_own_secret_only_from_level_13() {
-    for (level, holder) in [(12, ""), (13, "19")] {
-        let channels = vec![channel(1), orders(2)];
-        let mut world = World::at_level(Level::known(level).unwrap(), config(channels), None);
-        name_wallets(&mut world);
-        world.put_account(Some(mch()), "19/77").unwrap();
-        let apps = |world: &mut World| {
-            let body = send_as(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
-            body.rare.unwrap().page_apps
-        };
-        assert_eq!(apps(&mut world), None, "the keys are not known yet");
-        let page_apps = |_: &str| Some(vec![(short("wxown"), true), (short("wxmini"), false)]);
-        let verdicts =
-            crate::KeyVerdicts { page_apps: Some(Arc::new(page_apps)), ..Default::default() }
-                .into();
-        world.feed(Input::ChannelKeys { channel: 2, verdicts });
-        let listed =
-            Vec::from_iter(apps(&mut world).unwrap().0.iter().map(|it| (it.appid, it.account)));
-        assert_eq!(listed, [(short("wxown"), short(holder)), (short("wxmini"), short(""))]);
-    }
+fn a_profile_offers_an_accounts_own_secret() {
+    let channels = vec![channel(1), orders(2)];
+    let mut world = World::with(config(channels));
+    name_wallets(&mut world);
+    world.put_account(Some(mch()), "19/77").unwrap();
+    let apps = |world: &mut World| {
+        let body = send_as(world, kind::QUERY, "-", Checkout { profile: Some(cny()), ..LINK });
+        body.rare.unwrap().page_apps
+    };
+    assert_eq!(apps(&mut world), None, "the keys are not known yet");
+    let page_apps = |_: &str| Some(vec![(short("wxown"), true), (short("wxmini"), false)]);
+    let verdicts =
+        crate::KeyVerdicts { page_apps: Some(Arc::new(page_apps)), ..Default::default() }.into();
+    world.feed(Input::ChannelKeys { channel: 2, verdicts });
+    let listed =
+        Vec::from_iter(apps(&mut world).unwrap().0.iter().map(|it| (it.appid, it.account)));
+    assert_eq!(listed, [(short("wxown"), short("19")), (short("wxmini"), short(""))]);
 }
 
 #[test]
@@ -300,12 +293,6 @@ fn a_profile_lists_no_apps_beside_a_bridge_that_may_take_any() {
 }
 
 #[test]
-fn there_is_no_profile_below_level_8() {
-    let mut world = World::at_level(Level::known(7).unwrap(), config(vec![orders(1)]), None);
-    assert_eq!(profile(&mut world, LINK), None);
-}
-
-#[test]
 fn a_restore_voids_earlier_links() {
     let mut world = shop();
     world.restore_at(world.log.len());
@@ -317,15 +304,11 @@ fn a_restore_voids_earlier_links() {
 }
 
 #[test]
-fn an_unrecorded_link_is_closed_for_ever_or_at_level_8_until_it_expires() {
-    for (level, state) in [(Level::PROBES, OrderState::None), (Level::NEWEST, OrderState::Closed)] {
-        let mut world = World::at_level(level, config(vec![channel(1)]), None);
-        assert_eq!(send_as(&mut world, kind::CLOSE, "a*1", SHOP).code(), Code::Ok);
-        world.jump(world.now.mono_us + 3_599 * SECOND);
-        assert_eq!(world.query("a*1").state, OrderState::Closed);
-        world.jump(world.now.mono_us + SECOND);
-        assert_eq!(world.query("a*1").state, state);
-    }
+fn an_unrecorded_link_is_closed_for_ever() {
+    let mut world = World::new();
+    assert_eq!(send_as(&mut world, kind::CLOSE, "a*1", SHOP).code(), Code::Ok);
+    world.jump(world.now.mono_us + 7_200 * SECOND);
+    assert_eq!(world.query("a*1").state, OrderState::Closed);
 }
 
 #[test]

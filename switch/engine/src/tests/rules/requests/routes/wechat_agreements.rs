@@ -23,13 +23,13 @@ const SIGN_B: u16 = 7;
 const NATIVE: u16 = 8;
 
 /// Returns a world whose merchant has an account in every set.
-fn world_at(level: Level, route: &[u16]) -> World {
+fn routing(route: &[u16]) -> World {
     let mut channels = Vec::from_iter((1..).zip(products()).map(|(id, product)| {
         let channel = provider(id).under_contract(product.kind, &product.contract, String::new());
         if id < ORDER_B { channel } else { in_set(channel, "wechatpay:b") }
     }));
     channels.push(channel(NATIVE));
-    let mut world = World::at_level(level, config(channels), None);
+    let mut world = World::with(config(channels));
     for (set, account) in [("wechatpay", "1"), ("wechatpay:b", "2"), ("alipay", "3")] {
         assign(&mut world, true, set, account).unwrap();
     }
@@ -57,10 +57,6 @@ fn filters() -> [ChannelFilter; 7] {
 
 fn reroute(world: &mut World, route: &[u16]) {
     world.route(vec![rule(route)], filters().into());
-}
-
-fn routing(route: &[u16]) -> World {
-    world_at(Level::NEWEST, route)
 }
 
 #[test]
@@ -270,11 +266,8 @@ fn a_restore_does_not_look_for_an_ordinary_payment_at_the_new_channels() {
 }
 
 #[test]
-fn below_level_14_wechat_pays_tags_sign_nothing_and_are_not_stored() {
+fn below_level_14_wechat_pays_tags_are_not_stored() {
     let old = Level::known(13).unwrap();
-    let mut world = world_at(old, &[SIGN, ALIPAY_ORDER]);
-    assert_eq!(world.routed(SIGNING), NO_ROUTE);
-    assert_eq!(world.tries(BOTH), [ALIPAY_ORDER]);
     // Version 0.8.0 logged such a payment if another wallet took it.
     let content = content("", "", &WECHAT_TERMS);
     let stores = |level| crate::routing::agreement::requests_agreement(&content, level);

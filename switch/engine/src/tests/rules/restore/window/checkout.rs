@@ -31,8 +31,8 @@ pub(super) fn with_wallets_at(level: Level, providers: &[&str]) -> World {
 }
 
 /// Restores and resumes, then sets the routes again because they are not in the log.
-pub(super) fn restored_at(level: Level, providers: &[&str]) -> Restored {
-    let mut it = Restored::held(with_wallets_at(level, providers));
+pub(super) fn restored_with(providers: &[&str]) -> Restored {
+    let mut it = Restored::held(with_wallets(providers));
     it.world.command(RESUME).unwrap();
     name_wallets(&mut it.world, providers);
     it
@@ -80,7 +80,7 @@ fn create_staff_link(world: &mut World, id: &str) {
 
 #[test]
 fn only_a_scan_with_this_restores_stamp_skips_the_list() {
-    let mut it = restored_at(Level::NEWEST, WITH_UNIONPAY);
+    let mut it = restored_with(WITH_UNIONPAY);
     let (id, waits) = (scan(&it), Code::ChannelUnavailable);
     assert_eq!(first_try(&mut it, &id, CheckoutRole::Code), NOT_FOUND);
     for role in [CheckoutRole::Link, CheckoutRole::Merchant] {
@@ -95,7 +95,7 @@ fn only_a_scan_with_this_restores_stamp_skips_the_list() {
 
 #[test]
 fn a_restore_whose_clock_is_behind_does_not_renew_a_stamp() {
-    let mut it = restored_at(Level::NEWEST, WITH_UNIONPAY);
+    let mut it = restored_with(WITH_UNIONPAY);
     let id = scan(&it);
     it.world.now.wall_us -= 3_600 * SECOND;
     it.world.restore_with_hold(it.world.log.len());
@@ -129,7 +129,7 @@ fn only_a_link_that_staff_have_created_since_the_restore_skips_the_list() {
 
 #[test]
 fn a_new_staff_link_in_the_history_waits_until_its_terms_are_read() {
-    let mut it = restored_at(Level::NEWEST, WITH_UNIONPAY);
+    let mut it = restored_with(WITH_UNIONPAY);
     create_staff_link(&mut it.world, "new");
     it.world.evict();
     assert_eq!(first_try(&mut it, "new", CheckoutRole::Link), Code::ChannelUnavailable);
@@ -140,15 +140,15 @@ fn a_new_staff_link_in_the_history_waits_until_its_terms_are_read() {
     assert_eq!(first_try(&mut it, "new", CheckoutRole::Link), NOT_FOUND);
 }
 
-fn wallets_at(level: Level, seconds: u64) -> Restored {
-    let mut it = restored_at(level, &["wechatpay", "alipay"]);
+fn wallets_after(seconds: u64) -> Restored {
+    let mut it = restored_with(&["wechatpay", "alipay"]);
     it.wait(seconds);
     it
 }
 
 #[test]
 fn a_lost_link_is_not_cancelled_as_a_payment() {
-    let mut it = wallets_at(Level::NEWEST, 100);
+    let mut it = wallets_after(100);
     it.has(1, charge_no("paid*1", 1), Success, 100);
     it.has(1, charge_no("open*1", 1), Pending, 0);
     it.has(2, charge_no("second*2", 1), Success, 100);
@@ -164,7 +164,7 @@ fn a_lost_link_is_not_cancelled_as_a_payment() {
 
 #[test]
 fn an_adopted_try_reserves_its_links_id_after_the_finish_and_in_the_history() {
-    let mut it = wallets_at(Level::NEWEST, 100);
+    let mut it = wallets_after(100);
     it.has(1, charge_no("a*1", 1), Success, 100);
     assert_eq!(first_try(&mut it, "a", CheckoutRole::Link), Code::Ok);
     (1..=2).for_each(|channel| it.finish(channel, vec![]));
@@ -175,37 +175,11 @@ fn an_adopted_try_reserves_its_links_id_after_the_finish_and_in_the_history() {
 
 #[test]
 fn a_try_that_is_paid_after_its_links_id_was_closed_is_refunded() {
-    let mut it = wallets_at(Level::NEWEST, 100);
+    let mut it = wallets_after(100);
     assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
     it.has(2, charge_no("a*1", 1), Success, 100);
     first_try(&mut it, "a", CheckoutRole::Link);
     it.wait(20);
     assert_eq!((it.world.view("a*1").state, it.moved.len()), (OrderState::Closed, 1));
     assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
-}
-
-#[test]
-fn below_level_10_a_close_waits_until_no_lost_try_can_be_paid() {
-    let mut it = wallets_at(Level::RESTORE_WINDOWS, 100);
-    assert_eq!(it.reply_to(|world| world.close("a")), UNAVAILABLE);
-    it.wait(200);
-    assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
-}
-
-#[test]
-fn below_level_10_a_close_also_waits_for_a_wallet_that_is_not_queried() {
-    for is_misnamed in [false, true] {
-        let mut it = restored_at(Level::RESTORE_WINDOWS, WITH_UNIONPAY);
-        it.finish(2, vec![]);
-        it.wait(1);
-        if is_misnamed {
-            it.world.config.channels[1].name = "another".into();
-            it.world.crash_at(it.world.log.len());
-            name_wallets(&mut it.world, WITH_UNIONPAY);
-        }
-        it.wait(200);
-        assert_eq!(it.reply_to(|world| world.close("a")), UNAVAILABLE, "{is_misnamed}");
-        it.wait(100);
-        assert_eq!(it.reply_to(|world| world.close("a")), CLOSED, "{is_misnamed}");
-    }
 }

@@ -3,10 +3,10 @@
 //! and recreates (adopts) it.
 
 use super::super::adapters::assign;
-use super::checkout::{restored_at, with_wallets};
+use super::checkout::{restored_with, with_wallets};
 use super::*;
 use crate::order::PayFlags;
-use crate::{Level, order_id_callback};
+use crate::order_id_callback;
 
 fn callback(it: &mut Restored, channel: u16, order: &str, name: &str) {
     let mut evidence = evidence_of(charge_no(order, 1), Success, 100);
@@ -36,7 +36,7 @@ fn names(it: &Restored, order: &str) -> Vec<String> {
 }
 
 fn wallets() -> Restored {
-    let mut it = restored_at(Level::NEWEST, &["wechatpay", "alipay"]);
+    let mut it = restored_with(&["wechatpay", "alipay"]);
     it.wait(100);
     it
 }
@@ -109,7 +109,7 @@ fn a_claim_does_not_adopt_a_payment_that_is_in_the_history() {
 
 #[test]
 fn the_probes_verdict_decides_a_claim() {
-    let mut it = restored_at(Level::NEWEST, &["wechatpay", "unionpay"]);
+    let mut it = restored_with(&["wechatpay", "unionpay"]);
     it.wait(100);
     callback(&mut it, 2, "unqueryable", "unqueryable");
     callback(&mut it, 1, "foreign", "foreign");
@@ -135,20 +135,17 @@ fn claims_wait_for_the_resume_and_leave_capacity_for_merchants() {
 }
 
 #[test]
-fn names_and_dismissals_are_bounded_replicated_and_need_level_10() {
-    for (level, count) in [(Level::RESTORE_WINDOWS, 0), (Level::NEWEST, 4)] {
-        let mut it = restored_at(level, &["wechatpay"]);
-        for name in ["1", "1", "2", "3", "4", "5"] {
-            callback(&mut it, 1, "a", name);
-        }
-        assert_eq!(names(&it, "a").len(), count);
-        let id = charge_no("a", 1);
-        let done = it.world.command(AdminCommand::DismissCharge { channel: 1, id: id.into() });
-        assert_eq!(done.is_ok(), count > 0, "{done:?}");
-        assert_eq!(it.world.engine.restore_window().dismissed().count(), count.min(1));
-        assert!(it.world.engine.lists_charge(1, id), "it still guards its order");
-        it.assert_replicas_agree();
+fn names_and_dismissals_are_bounded_and_replicated() {
+    let mut it = restored_with(&["wechatpay"]);
+    for name in ["1", "1", "2", "3", "4", "5"] {
+        callback(&mut it, 1, "a", name);
     }
+    assert_eq!(names(&it, "a").len(), 4);
+    let id = charge_no("a", 1);
+    it.world.command(AdminCommand::DismissCharge { channel: 1, id: id.into() }).unwrap();
+    assert_eq!(it.world.engine.restore_window().dismissed().count(), 1);
+    assert!(it.world.engine.lists_charge(1, id), "it still guards its order");
+    it.assert_replicas_agree();
 }
 
 #[test]

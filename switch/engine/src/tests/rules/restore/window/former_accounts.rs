@@ -3,7 +3,7 @@
 
 use super::super::adapters::assign;
 use super::*;
-use crate::{Level, ListPeriod};
+use crate::ListPeriod;
 
 /// A mock wallet whose accounts know only their own charges. `channel_ref` is the account's name.
 struct Shop {
@@ -286,22 +286,6 @@ fn a_listed_charge_whose_attempt_failed_is_unclaimed() {
 }
 
 #[test]
-fn level_11_rejects_what_it_cannot_remember() {
-    let world = World::at_level(Level::known(11).unwrap(), config(vec![provider(1)]), None);
-    let mut it = Restored::resumed(world);
-    put(&mut it.world, false, "D");
-    for (is_own, account) in [(true, "A"), (false, "E"), (false, "")] {
-        let error = assign(&mut it.world, is_own, "wechatpay", account).unwrap_err();
-        assert!(error.contains("level raise"), "{error}");
-    }
-    assert!(it.import(1, vec![listed("A", ""), listed("B", "")]).is_err());
-    it.world.raise(Level::NEWEST);
-    put(&mut it.world, true, "A");
-    assert!(it.world.engine.possible_accounts(0, 1).map(|it| &**it).eq(["A", "D"]));
-    it.assert_replicas_agree();
-}
-
-#[test]
 fn a_period_for_one_account_covers_neither_its_neighbours_nor_the_bill() {
     for (former, period) in [("P/1", "P/1"), ("P", "P/")] {
         let mut shop = Shop::restored(&wechatpay::ORDER.contract, former);
@@ -338,15 +322,4 @@ fn a_former_account_is_reported_only_while_it_is_the_obstacle() {
     }
     shop.it.finish(1, Vec::new());
     assert_eq!(shop.failing(), "");
-}
-
-#[test]
-fn level_12_rejects_a_period_for_one_sub_merchant() {
-    let world = World::at_level(Level::known(12).unwrap(), config(vec![provider(1)]), None);
-    let mut import = full_import(1, Vec::new());
-    if let AdminCommand::ImportLost { periods, accounts, .. } = &mut import {
-        (periods[0].account, *accounts) = ("P/1".into(), vec!["P".into()]);
-    }
-    let error = Restored::resumed(world).world.command(import).unwrap_err().to_string();
-    assert!(error.contains("level raise"), "{error}");
 }

@@ -4,7 +4,7 @@
 
 use super::*;
 use crate::merchant::Merchant;
-use crate::{CheckpointProgress, IMPORT_BATCH_MAX, Level, ListPeriod};
+use crate::{CheckpointProgress, IMPORT_BATCH_MAX, ListPeriod};
 use protocol::id::MchId;
 
 const HOUR: u64 = 3_600 * SECOND;
@@ -26,16 +26,16 @@ fn finish_with(it: &mut Restored, periods: &[(&str, u64, u64)]) -> Result<String
     it.world.command(AdminCommand::FinishRestore { channel: 1 })
 }
 
-fn unionpay_at(level: Level) -> (Restored, u64, u64) {
+fn at_unionpay() -> (Restored, u64, u64) {
     let config = config(vec![wallet(1, &unionpay::BARCODE.contract)]);
-    let it = Restored::resumed(World::at_level(level, config, None));
+    let it = Restored::resumed(World::with(config));
     let end = it.world.engine.restore_window().since_ms().unwrap();
     (it, START_WALL / 1000, end)
 }
 
 #[test]
 fn a_window_ends_only_with_a_list_of_every_account() {
-    let (mut it, start, end) = unionpay_at(Level::NEWEST);
+    let (mut it, start, end) = at_unionpay();
     for (periods, missing) in [
         (vec![("other", start, end)], "for accounts A, B:"),
         (vec![("A", start, end)], "for account B:"),
@@ -51,29 +51,18 @@ fn a_window_ends_only_with_a_list_of_every_account() {
 
 #[test]
 fn a_period_without_an_account_counts_for_all() {
-    for level in [Level::RESTORE_WINDOWS, Level::NEWEST] {
-        let (mut it, start, end) = unionpay_at(level);
-        finish_with(&mut it, &[("A", start, end), ("B", start, start + 5), ("", start + 5, end)])
-            .unwrap();
-    }
+    let (mut it, start, end) = at_unionpay();
+    finish_with(&mut it, &[("A", start, end), ("B", start, start + 5), ("", start + 5, end)])
+        .unwrap();
 }
 
 #[test]
 fn a_second_restore_needs_every_account_again() {
-    let (mut it, start, _) = unionpay_at(Level::NEWEST);
+    let (mut it, start, _) = at_unionpay();
     finish_with(&mut it, &[("A", start, u64::MAX)]).unwrap_err();
     let mut it = Restored::resumed(it.world);
     let error = finish_with(&mut it, &[("B", start, u64::MAX)]).unwrap_err();
     assert!(error.contains("for account A:"), "{error}");
-}
-
-#[test]
-fn level_9_needs_all_accounts_in_one_list() {
-    let (mut it, start, end) = unionpay_at(Level::RESTORE_WINDOWS);
-    let error = finish_with(&mut it, &[("A", start, end)]).unwrap_err();
-    assert!(error.contains("for account B."), "{error}");
-    assert!(it.world.command(AdminCommand::FinishRestore { channel: 1 }).is_err());
-    finish_with(&mut it, &[("A", start, end), ("B", start, end + 9)]).unwrap();
 }
 
 fn purchase(order: &'static str, amount: i64) -> impl FnOnce(&mut World) -> u64 {
@@ -201,7 +190,7 @@ fn a_card_refund_whose_charge_has_the_same_wrong_order_guards_its_merchants_amou
 
 #[test]
 fn an_account_that_becomes_known_later_has_no_list_yet() {
-    let (mut it, start, end) = unionpay_at(Level::NEWEST);
+    let (mut it, start, end) = at_unionpay();
     finish_with(&mut it, &[("A", start, end), ("B", start, end - 1)]).unwrap_err();
     let window = it.world.engine.restore_window();
     assert_eq!(

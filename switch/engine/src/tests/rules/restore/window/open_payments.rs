@@ -3,7 +3,7 @@
 use super::checkout::{with_wallets, with_wallets_at};
 use super::*;
 use crate::record::Record;
-use crate::{Action, Level, Namespace, RejectKind};
+use crate::{Action, Level, RejectKind};
 
 const NOT_FINAL: Code = Code::OrderNotFinal;
 const DAY_AND_A_HALF: u64 = 36 * 3_600;
@@ -152,7 +152,7 @@ fn two_wallets_at_level_4() -> World {
 }
 
 fn raise_level(mut world: World) -> World {
-    world.engine.raise_level(Level::NEWEST, Namespace::NONE, world.now, &mut world.out);
+    world.engine.raise_level(Level::NEWEST, world.now, &mut world.out);
     world.run_until_idle();
     world
 }

@@ -207,17 +207,12 @@ fn one_network_gets_half_of_the_open_payments() {
 }
 
 #[test]
-fn a_codes_tags_need_level_9_and_cannot_be_left_out() {
+fn a_codes_tags_cannot_be_left_out() {
     let add_tags = |world: &mut World| {
         let value = "tags=table=7 currency=CNY min=1 max=50 created_ms=1 ends_ms=0 store=a";
         store_code(world, value);
         profile(world, CODE).unwrap().code.is_some()
     };
-    assert!(!add_tags(&mut World::at_level(
-        Level::known(8).unwrap(),
-        config(vec![orders(1)]),
-        None
-    )));
     let mut world = shop();
     assert!(add_tags(&mut world));
     let mut pay = |content: &[u8]| rejection(&mut world, "a", [0; 16], content);

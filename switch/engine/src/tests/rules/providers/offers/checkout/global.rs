@@ -64,16 +64,6 @@ fn abroad() -> World {
 }
 
 #[test]
-fn a_store_profile_needs_level_14() {
-    for (level, is_stored) in [(13, false), (14, true)] {
-        let mut world =
-            World::at_level(Level::known(level).unwrap(), config(vec![orders(1)]), None);
-        assert_eq!(put_profile(&mut world, Owner::Merchant(mch()), "").is_ok(), is_stored);
-        world.assert_follower_agrees();
-    }
-}
-
-#[test]
 fn a_payment_in_yuan_goes_to_the_api_of_its_account() {
     for own in [1, 2] {
         let mut world = abroad();

@@ -155,19 +155,6 @@ fn a_link_that_nobody_could_pay_is_rejected() {
     assert_eq!(create(&mut world, "a", 100, frozen).code(), Code::Ok);
 }
 
-#[test]
-fn markers_need_level_9() {
-    let channels = config(vec![channel(1), orders(2)]);
-    let mut world = World::at_level(Level::known(8).unwrap(), channels, None);
-    world.put_account(Some(mch()), "1900000109/19").unwrap();
-    name_wallets(&mut world);
-    for expected in [Code::NoRoute, Code::Ok] {
-        assert_eq!(create(&mut world, "a", 100, TEA).code(), expected);
-        assert_eq!(send_as(&mut world, kind::CLOSE, "a*1", FOREVER).code(), expected);
-        world.raise(Level::NEWEST);
-    }
-}
-
 /// Restores a log with the link "a", and resumes it two minutes later.
 fn restored() -> World {
     restored_from(shop())

@@ -159,7 +159,7 @@ fn a_close_writes_its_marker_at_once_if_no_tombstone_fits() {
 
 #[test]
 fn no_marker_hides_a_listed_try_of_a_closed_link() {
-    let mut it = wallets_at(Level::NEWEST, 100);
+    let mut it = wallets_after(100);
     assert_eq!(it.reply_to(|world| world.close("a")), CLOSED);
     it.has(2, charge_no("a*1", 1), Success, 100);
     it.finish(1, vec![]);
