@@ -162,8 +162,6 @@ fn a_cluster_is_rebuilt_from_a_followers_backup_and_other_sites_join() {
 #[test]
 fn a_damaged_or_killed_restore_gives_no_site_that_starts() {
     let deployment = &Deployment::init(2);
-    // The log gets the first format level, which the restore must raise.
-    deployment.set("log.first_level", 1);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let [old, recent] = ["old", "recent"].map(|order_id| {

@@ -49,7 +49,6 @@ mod long {
         {
             assert!(check.contains(advice), "{check}");
         }
-        until(deployment, "payswitch admin level raise && echo raised", "raised\n");
         crate::cluster::wait_for_balanced_leaders(&cluster, 1);
         let [issue, replace, list, enforce]: [String; 4] =
             crate::documents::steps(PAGE, "Enforce the list").try_into().unwrap();

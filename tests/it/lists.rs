@@ -1,7 +1,6 @@
 //! Operators' lists are complete, or say that they are not.
 
 use serde_json::Value;
-use switch::engine::Level;
 use tests::cluster::Cluster;
 use tests::gateway::{Gateway, merchant, pay, signed_pay};
 use tests::{Deployment, done, text, wait_until};
@@ -35,15 +34,11 @@ fn listed(deployment: &Deployment, limit: usize) -> (usize, bool) {
 fn a_site_with_the_most_shards_lists_them_all() {
     let deployment = Deployment::init(PAYMENTS as u32);
     deployment.set("shards", 900);
-    let newest = Level::NEWEST.number();
-    deployment.set("log.first_level", 3);
     let _channel = deployment.channel(&["--drop-reply", "100%"]);
     let _switch = deployment.serve();
     leave_in_doubt(&deployment, 1);
     assert_eq!(listed(&deployment, 1_000), (PAYMENTS, false));
     assert!(done(&deployment.admin(&["ask", "--channel", "1"])).contains("querying channel 1"));
-    done(&deployment.admin(&["level", "raise"]));
-    assert_eq!(deployment.of_shards(1, "level"), [u64::from(newest); 900]);
 }
 
 #[test]

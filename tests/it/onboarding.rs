@@ -12,7 +12,7 @@ use tests::cluster::Cluster;
 use tests::http::{Response, get};
 use tests::{Deployment, Process, binaries, done, json_of, text, wait_for, wait_until};
 
-use crate::code_payments::{add_barcode_channel, released_cluster, retry_admin};
+use crate::code_payments::add_barcode_channel;
 use crate::http::{Caller, order};
 use crate::shop::Shop;
 
@@ -26,10 +26,10 @@ fn rejected(deployment: &Deployment, line: &str) -> String {
     text(&output)
 }
 
-/// A PUT if there is a body, else a GET. It is retried while its address is throttled.
+/// A PUT if there is a body, else a GET. It is retried while its address is throttled, or its
+/// shard changes its leader.
 fn request(server: &str, token: &str, path: &str, body: &str) -> Response {
     let (method, path) = (if body.is_empty() { "GET" } else { "PUT" }, format!("/v1/{path}"));
-    // Below level 8, a rejection during a handover has an unknown outcome, and callers retry.
     wait_for("a definite response", || {
         let response =
             Caller::at(server, token).send_with(method, &path, &[("Prefer", "wait=30")], body);
@@ -156,42 +156,6 @@ fn one_call_creates_a_merchant_at_all_sites_and_servers_and_one_revokes_its_toke
     }
     assert_eq!(admin(deployment, "merchant token list tea")[0]["label"], "till");
     assert_nothing_leaks(&mut cluster, &servers, &created);
-}
-
-#[test]
-#[ignore = "slow: .ci/run tests"]
-fn no_stage_of_an_upgrade_accepts_an_unknown_token() {
-    let (mut cluster, _channel) = released_cluster().serve();
-    // The new server passes tokens on to sites that do not know them yet.
-    let _server = cluster.deployment.api_server();
-    let Caller { address: server, authorization, .. } = Caller::new(&cluster.deployment);
-    let (configured, unknown) = (&authorization["Bearer ".len()..], format!("psk_{:064}", 7));
-    let check = || {
-        for merchant in (1..=12).map(|number| format!("M{number:06}")) {
-            let payment = format!("payments/{merchant}/forged");
-            assert_unauthorised(&server, &unknown, &payment, &order(100));
-            assert_unauthorised(&server, &unknown, &format!("totals/{merchant}"), "");
-            assert_eq!(
-                request(&server, configured, &payment, "").json()["code"],
-                "ORDER_NOT_FOUND"
-            );
-        }
-    };
-    for site in cluster.sites() {
-        check();
-        cluster.upgrade(site);
-    }
-    let create = || cluster.deployment.admin_line("merchant create tea");
-    wait_until("the level is too low", || text(&create()).contains("needs format level 8"));
-    check();
-    retry_admin(&cluster, &["level", "raise"]);
-    let token = wait_for("an earlier merchant gets a token", || {
-        let output = text(&cluster.deployment.admin_line("merchant token create M000001"));
-        output.lines().find(|line| line.starts_with("psk_")).map(str::to_owned)
-    });
-    let query = request(&server, &token, "payments/M000001/forged", "");
-    assert_eq!(query.json()["code"], "ORDER_NOT_FOUND");
-    check();
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Opens data directories that released versions wrote (`tests/released`), serves from them, raises
-//! them to the newest *format level* (the version of the log's records), and opens them again.
+//! Opens data directories that released versions wrote (`tests/released`). A site raises their
+//! *format level* (the version of the log's records), serves from them, and opens them again.
 
 mod agreements;
 mod cards;
@@ -9,6 +9,7 @@ mod restore;
 mod sets;
 mod shares;
 mod shops;
+mod sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -37,6 +38,12 @@ fn unpack(archive: &str, into: &Path) {
 /// A deployment of the current version over the data of an earlier one.
 pub fn released(archive: &str) -> Deployment {
     let deployment = Deployment::init(2);
+    adopt(&deployment, archive);
+    deployment
+}
+
+/// Gives a new deployment an archive's data and keys. The rest stays in `released/`.
+fn adopt(deployment: &Deployment, archive: &str) {
     let old = deployment.file("released");
     fs::create_dir(&old).unwrap();
     unpack(archive, &old);
@@ -47,13 +54,8 @@ pub fn released(archive: &str) -> Deployment {
         fs::rename(old.join("receipt.key"), deployment.file("receipt.key")).unwrap();
     }
     let config: toml::Table = fs::read_to_string(old.join("site-1.toml")).unwrap().parse().unwrap();
-    let text = |config: &toml::Table, key| config[key].as_str().unwrap().to_owned();
-    let (own, cluster) = (text(&deployment.config(), "cluster"), text(&config, "cluster"));
-    deployment.edit(&own, &cluster);
-    deployment.edit("shards = 12", &format!("shards = {}", config["shards"]));
-    let level = config["log"].get("first_level").map(|level| format!("first_level = {level} "));
-    deployment.edit("\nfirst_level = ", &format!("\n{}# ", level.unwrap_or_default()));
-    deployment
+    deployment.set("cluster", config["cluster"].as_str().unwrap());
+    deployment.set("shards", config["shards"].as_integer().unwrap());
 }
 
 /// The records of this kind, from segments and archives.
@@ -105,16 +107,12 @@ fn in_memory(deployment: &Deployment) -> u64 {
     (0..SHARDS).map(held).sum()
 }
 
-fn raise(deployment: &Deployment) {
-    let output = done(&deployment.admin(&["level", "raise"]));
-    assert!(
-        output.contains(&format!("format level {} is in force", Level::NEWEST.number())),
-        "{output}"
-    );
-}
-
-fn is_at_newest_level(deployment: &Deployment) -> bool {
-    sum(deployment, "level") == u64::from(Level::NEWEST.number()) * SHARDS
+/// Waits until every shard of a site has raised itself.
+fn wait_raised(deployment: &Deployment, site: u8) {
+    wait_until("every shard is at the last release's level", || {
+        let levels = deployment.of_shards(site, "level");
+        !levels.is_empty() && levels.iter().all(|level| *level == u64::from(Level::FLOOR.number()))
+    });
 }
 
 #[test]
@@ -136,16 +134,15 @@ fn the_data_of_the_first_released_version_is_opened_whole_raised_and_opened_agai
     let switch = deployment.serve();
     assert_eq!(sum(&deployment, "orders"), 153);
     assert!(sum(&deployment, "checkpoint") > 0, "it starts from checkpoints");
-    assert_eq!(deployment.status().unwrap()["level"]["in_force"], 1);
+    wait_raised(&deployment, 1);
     wait_until("what was open has ended", || sum(&deployment, "open") == 0);
     let before = query_all(&deployment, &old);
     let count = |wanted| before.values().filter(|(state, _)| *state == wanted).count();
     assert!(count(OrderState::Paid) > 100 && count(OrderState::Failed) > 0, "{before:?}");
     assert!(before.values().any(|(_, refunded)| *refunded > 0));
 
-    raise(&deployment);
-    // The command is idempotent.
-    raise(&deployment);
+    let output = done(&deployment.admin(&["level", "raise"]));
+    assert!(output.contains("format level 14 is in force"), "{output}");
     wait_until("old payments leave memory", || in_memory(&deployment) < 50);
     let m = merchant(&deployment, 0);
     let new = pay(&m, "new-1", 900);
@@ -155,7 +152,6 @@ fn the_data_of_the_first_released_version_is_opened_whole_raised_and_opened_agai
 
     let _switch = deployment.serve();
     assert_eq!(sum(&deployment, "orders"), 154);
-    assert!(is_at_newest_level(&deployment));
     assert_eq!(query_all(&deployment, &old), before, "nothing of before is told otherwise");
 }
 
@@ -198,7 +194,7 @@ fn released_history_is_opened_whole_raised_refunded_from_and_opened_again() {
     let refund_total: i64 = records(&deployment, "refund").iter().map(amount).sum();
     let switch = deployment.serve();
     assert_eq!((old.len(), sum(&deployment, "orders"), sum(&deployment, "open")), (458, 458, 8));
-    assert_eq!(deployment.status().unwrap()["level"]["in_force"], 4);
+    wait_raised(&deployment, 1);
     assert!(in_memory(&deployment) < 200, "most are only in the history");
     let _channel = deployment.channel(&[]);
     wait_until("what was open has ended", || sum(&deployment, "open") == 0);
@@ -207,8 +203,6 @@ fn released_history_is_opened_whole_raised_refunded_from_and_opened_again() {
     assert!(count(OrderState::Paid) >= 402 && count(OrderState::Failed) >= 48, "{before:?}");
     assert_eq!(before.values().map(|(_, refunded)| refunded).sum::<i64>(), refund_total);
 
-    raise(&deployment);
-    wait_until("every shard has followed", || is_at_newest_level(&deployment));
     assert!(switch.stop().success());
     let switch = deployment.serve();
     let (_, refunded) = before.get_mut(&format!("{} {}", oldest.0, oldest.1)).unwrap();
@@ -218,7 +212,6 @@ fn released_history_is_opened_whole_raised_refunded_from_and_opened_again() {
     switch.kill();
 
     let _switch = deployment.serve();
-    assert!(is_at_newest_level(&deployment));
     assert_eq!(query_all(&deployment, &old), before, "nothing else is told otherwise");
     wait_until("the scrub is through", || deployment.metric("history_scrubs_total") > 0);
     assert_eq!(deployment.metric("history_damaged"), 0);
@@ -227,17 +220,15 @@ fn released_history_is_opened_whole_raised_refunded_from_and_opened_again() {
 
 /// Crate `history` kills a process at every step of the same conversion.
 #[test]
-fn released_history_converts_while_it_serves_once_the_level_has_risen() {
+fn released_history_converts_while_it_serves() {
     let deployment = with_history();
     let generations = deployment.file("data/site-1/history/store/generations");
+    assert!(!generations.exists());
     let old = payments(&deployment);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     wait_until("what was open has ended", || sum(&deployment, "open") == 0);
     let before = query_all(&deployment, &old);
-    assert!(!generations.exists(), "the release can be put back");
-
-    raise(&deployment);
     wait_until("the history is converted", || {
         assert_eq!(query_all(&deployment, &old), before);
         switch.printed().contains("history: converted to generations")
@@ -254,6 +245,21 @@ fn released_history_converts_while_it_serves_once_the_level_has_risen() {
     assert!(replies.iter().all(|reply| reply.code == Code::IdempotencyConflict), "{replies:?}");
     assert!(deployment.metric("history_reads_total") > 250, "they were in memory");
     assert_eq!(query_all(&deployment, &old), before);
+}
+
+#[test]
+fn a_recovery_raises_released_data_whose_refund_ids_are_sequential() {
+    let deployment = with_history();
+    let (old, oldest) = (payments(&deployment), first_refunded(&deployment));
+    let printed = done(&deployment.configured(1, "recover", &["--restored", "--hold"]));
+    assert!(printed.contains("The format level rises to 14"), "{printed}");
+    let _channel = deployment.channel(&[]);
+    let _switch = crate::restore::serve_resumed(&deployment);
+    wait_raised(&deployment, 1);
+    crate::restore::finish(&deployment, 1, |line| drop(done(&deployment.admin_line(line))));
+    let (_, refunded) = query_all(&deployment, &old)[&format!("{} {}", oldest.0, oldest.1)];
+    assert_eq!(refund(&deployment, oldest, "after-the-recovery"), refunded + 1);
+    done(&deployment.verify_log(1));
 }
 
 /// Adds payments and refunds, and audits the whole log against the provider's whole ledger.
@@ -304,7 +310,6 @@ fn events_that_a_release_could_not_deliver_arrive_after_the_level_rises() {
     let mut due: BTreeSet<String> = wanted.map(|begin| names(begin).1.to_string()).collect();
     let _switch = deployment.serve();
     assert_eq!((due.len(), sum(&deployment, "events")), (9, 9));
-    raise(&deployment);
     run(async {
         let (mut receiver, mut frame) = (Gateway::open(&deployment).await, Vec::new());
         Subscribe.encode_frame(9, &mut frame);

@@ -124,9 +124,8 @@ fn no_id_is_reused_when_one_backup_is_restored_twice() {
 }
 
 #[test]
-fn a_backup_of_an_earlier_level_rises_and_a_running_site_is_left_alone() {
+fn a_running_site_is_left_alone_and_the_status_names_each_step() {
     let deployment = Deployment::init(2);
-    deployment.set("log.first_level", 1);
     let _channel = deployment.channel(&[]);
     let switch = deployment.serve();
     let old = paid(&deployment, "old");
@@ -135,10 +134,9 @@ fn a_backup_of_an_earlier_level_rises_and_a_running_site_is_left_alone() {
     assert!(switch.stop().success());
     back_up(&deployment);
 
-    assert!(restore(&deployment).contains("The format level rises to 9"));
+    assert!(!restore(&deployment).contains("The format level rises"));
     let _switch = deployment.serve();
     assert_eq!(query(&deployment, old), Code::Ok);
-    // With only a native channel, and at the old level, the status names each step.
     let admin = |line: &str| done(&deployment.run(&format!("admin {line}")));
     let status = || text(&deployment.run("admin status"));
     assert!(status().contains("admin restore resume"), "{}", status());

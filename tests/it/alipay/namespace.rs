@@ -47,17 +47,14 @@ fn a_second_deployment_neither_sees_nor_refunds_the_payments_of_the_first() {
 }
 
 #[test]
-fn an_upgraded_deployment_keeps_its_ids_regardless_of_configuration() {
+fn a_log_without_a_namespace_keeps_its_ids_regardless_of_configuration() {
     let world = World::new("");
     let deployment = &world.deployment;
-    deployment.set("log.first_level", 8);
     let old = world.deployment.serve_providers();
     world.assign_account(0);
     assert!(old.stop().success());
-    deployment.set("log.first_level", switch::engine::Level::NEWEST.number());
     as_in_production(deployment, 1);
-    let _upgraded = world.deployment.serve_providers();
-    done(&deployment.admin(&["level", "raise"]));
+    let _restarted = world.deployment.serve_providers();
     let payment = world.payment(MERCHANTS[0], "order-1");
     payment.charge(ALIPAY_CODE);
     payment.wait_booked("217P2QPTH4BPNA96135QS2T78NP01");

@@ -4,8 +4,6 @@
 //! The merchant `late` has a global account.
 
 use serde_json::json;
-use switch::engine::Level;
-use tests::wait_until;
 
 use super::restore::{ledger_totals, refund, saved};
 use super::sets::drop_checkpoints;
@@ -30,14 +28,11 @@ fn trade(world: &World) {
     assert_eq!(early.outcome("POST", "signed/agreement/cancel?sign_scene=1002", ""), "ENDED");
 }
 
-fn raise_and_renew(mut world: World) {
+fn renew(mut world: World) {
     let site = world.serve();
-    assert!(world.is_at(14));
     for shop in world.shops() {
         shop.assert_responses("responses");
     }
-    wait_until("the level can rise", || world.admin_as("alice", "level raise").status.success());
-    wait_until("every shard has followed", || world.is_at(Level::NEWEST.number()));
     trade(&world);
     site.kill();
 
@@ -57,12 +52,12 @@ fn raise_and_renew(mut world: World) {
 
 #[test]
 fn released_agreements_renewals_and_global_accounts_continue_from_their_checkpoints() {
-    raise_and_renew(world());
+    renew(world());
 }
 
 #[test]
 fn released_agreements_renewals_and_global_accounts_continue_from_their_log() {
     let world = world();
     drop_checkpoints(&world);
-    raise_and_renew(world);
+    renew(world);
 }

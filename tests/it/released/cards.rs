@@ -6,10 +6,7 @@ use protocol::code::OrderState;
 use serde_json::Value;
 use tests::{Deployment, Process, done, wait_until};
 
-use super::{
-    first_refunded, in_memory, is_at_newest_level, payments, query_all, raise, refund, released,
-    sum,
-};
+use super::{first_refunded, in_memory, payments, query_all, refund, released, sum, wait_raised};
 use crate::books::durability::wait_booked;
 use crate::history::assert_start_fails;
 
@@ -76,13 +73,11 @@ fn released_books_and_card_payments_are_opened_whole_raised_and_refunded_from() 
     let switch = deployment.serve();
     assert_eq!((old.len(), sum(&deployment, "orders")), (366, 366));
     assert_eq!(sum(&deployment, "open"), OPEN as u64);
-    assert_eq!(deployment.status().unwrap()["level"]["in_force"], 7);
     assert!(in_memory(&deployment) < 150, "most are only in the history");
     assert_books_are_whole(&deployment);
 
     // The open purchases keep their trace numbers through the rise of the format level and a crash.
-    raise(&deployment);
-    wait_until("every shard has followed", || is_at_newest_level(&deployment));
+    wait_raised(&deployment, 1);
     switch.kill();
     let (_acquirer, switch) = (acquirer(&deployment), deployment.serve());
     wait_until("the open purchases are reversed", || sum(&deployment, "open") == 0);

@@ -9,8 +9,7 @@
 use std::fs;
 use std::time::Duration;
 
-use switch::engine::Level;
-use tests::{Process, done, text, wait_until};
+use tests::{Process, done, text};
 
 use super::restore::{admin, ledger_totals, refund, saved};
 use super::shops::{World, assert_includes};
@@ -39,10 +38,7 @@ fn assert_preserved(world: &World) {
 
 fn continue_the_restore(world: &World) {
     let site = world.serve();
-    assert!(world.is_at(10));
     assert_preserved(world);
-    wait_until("the level can rise", || world.admin_as("alice", "level raise").status.success());
-    wait_until("every shard has followed", || world.is_at(Level::NEWEST.number()));
     site.kill();
 
     let _site = world.serve();

@@ -7,7 +7,6 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use switch::engine::Level;
 use tests::{done, text, wait_for, wait_until};
 
 use super::restore::{ledger_totals, refund, saved};
@@ -83,14 +82,11 @@ fn trade_at_alipay(world: &World) {
     });
 }
 
-fn raise_and_trade(world: &World) {
+fn restart_and_trade(world: &World) {
     let site = world.serve();
-    assert!(world.is_at(12));
     rotate_keys(world);
     let [early, _] = world.shops();
     assert_eq!(early.outcome("GET", "card/refunds/parked", ""), "SUCCESS");
-    wait_until("the level can rise", || world.admin_as("alice", "level raise").status.success());
-    wait_until("every shard has followed", || world.is_at(Level::NEWEST.number()));
     site.kill();
 
     let _site = world.serve();
@@ -101,12 +97,12 @@ fn raise_and_trade(world: &World) {
 
 #[test]
 fn released_keys_shares_and_agreements_continue_from_their_checkpoints() {
-    raise_and_trade(&world());
+    restart_and_trade(&world());
 }
 
 #[test]
 fn released_keys_shares_and_agreements_continue_from_their_log() {
     let world = world();
     drop_checkpoints(&world);
-    raise_and_trade(&world);
+    restart_and_trade(&world);
 }

@@ -9,7 +9,6 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use switch::engine::Level;
 use tests::{done, text, wait_until};
 
 use super::shops::{Shop, World, assert_includes};
@@ -110,14 +109,11 @@ fn finish(world: &World) {
 }
 
 #[test]
-fn released_links_stores_external_refunds_and_staff_work_before_and_after_the_level_rises() {
+fn released_links_stores_external_refunds_and_staff_work_before_and_after_a_crash() {
     let world = world();
     let site = world.serve();
-    assert!(world.is_at(9));
     assert_preserved(&world);
     wait_until("the history was read", || world.deployment.metric("history_reads_total") > 0);
-    admin(&world, "level raise");
-    wait_until("every shard has followed", || world.is_at(Level::NEWEST.number()));
     site.kill();
 
     let _site = world.serve();
@@ -209,8 +205,6 @@ fn a_restore_that_a_release_left_unfinished_is_finished_after_the_level_rises() 
     };
     let site = world.serve();
     assert_unfinished();
-    admin(&world, "level raise");
-    wait_until("every shard has followed", || world.is_at(Level::NEWEST.number()));
     site.kill();
 
     let _site = world.serve();
@@ -231,7 +225,7 @@ fn a_restore_that_a_release_left_unfinished_is_finished_after_the_level_rises() 
 }
 
 #[test]
-fn a_restore_that_a_release_left_unfinished_is_finished_at_its_own_level() {
+fn a_restore_that_a_release_left_unfinished_is_finished_from_bills() {
     let mut world = world();
     world.config = "restored.toml";
     world.move_ports(world.config);
@@ -241,5 +235,4 @@ fn a_restore_that_a_release_left_unfinished_is_finished_at_its_own_level() {
     assert!(admin(&world, "restore bills --offer-minutes 0").contains("finished: WeChat Pay"));
     crate::restore::finish(&world.deployment, 1, |line| drop(admin(&world, line)));
     retry_the_lost(&world);
-    assert!(world.is_at(9));
 }

@@ -7,7 +7,6 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use switch::engine::Level;
 use tests::{Process, done, wait_until};
 
 use super::records;
@@ -106,11 +105,8 @@ fn trade(world: &World) {
     assert_eq!(total(world, "iso8583", &approved), 5_000 + 300);
 }
 
-fn raise_and_trade(world: &World) -> Process {
+fn restart_and_trade(world: &World) -> Process {
     let site = serve_preserved(world);
-    assert!(world.is_at(11));
-    wait_until("the level can rise", || world.admin_as("alice", "level raise").status.success());
-    wait_until("every shard has followed", || world.is_at(Level::NEWEST.number()));
     site.kill();
 
     let site = serve_preserved(world);
@@ -122,7 +118,7 @@ fn raise_and_trade(world: &World) -> Process {
 #[test]
 fn released_sets_windows_and_bills_continue_from_their_checkpoints() {
     let world = world();
-    let _site = raise_and_trade(&world);
+    let _site = restart_and_trade(&world);
     // The release uploaded a backup without confirming its arrival. Uploads must still continue.
     done(&world.payswitch("backup backups --ship ./ship"));
     let verified = done(&world.payswitch("backup verify offsite --scratch ."));
@@ -139,7 +135,7 @@ fn released_sets_windows_and_bills_continue_from_their_log() {
         ["shut", "restore"].map(|kind| records(&world.deployment, kind).remove(0));
     let from_ms = tombstone["at_us"].as_u64().unwrap() / 1_000;
     assert_includes(&loss, &json!({ "step": "unlisted", "lost_from_ms": from_ms }));
-    let _site = raise_and_trade(&world);
+    let _site = restart_and_trade(&world);
 }
 
 #[test]

@@ -7,7 +7,6 @@ use std::fs;
 use std::time::Duration;
 
 use serde_json::json;
-use switch::engine::Level;
 use tests::{done, text, wait_for, wait_until};
 
 use super::restore::saved;
@@ -71,12 +70,9 @@ fn continue_bills(world: &World) {
     done(&world.payswitch(&format!("reconcile --service wechatpay --account {}", partner(world))));
 }
 
-fn raise_and_trade(world: &World) {
+fn restart_and_trade(world: &World) {
     let site = world.serve();
-    assert!(world.is_at(13));
     complete_shares(world);
-    wait_until("the level can rise", || world.admin_as("alice", "level raise").status.success());
-    wait_until("every shard has followed", || world.is_at(Level::NEWEST.number()));
     site.kill();
 
     let _site = world.serve();
@@ -86,14 +82,14 @@ fn raise_and_trade(world: &World) {
 
 #[test]
 fn released_open_shares_periods_and_uploads_continue_from_their_checkpoints() {
-    raise_and_trade(&world());
+    restart_and_trade(&world());
 }
 
 #[test]
 fn released_open_shares_periods_and_uploads_continue_from_their_log() {
     let world = world();
     drop_checkpoints(&world);
-    raise_and_trade(&world);
+    restart_and_trade(&world);
 }
 
 #[test]

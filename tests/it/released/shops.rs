@@ -9,16 +9,14 @@ use std::process::{Command, Output};
 
 use loadgen_cluster::SiteFaults;
 use serde_json::{Value, json};
-use switch::engine::Level;
 use tests::gateway::now_ms;
 use tests::http::{Response, get, send};
 use tests::{Deployment, Process, binaries, done, text, wait_until};
 
-use super::{sum, unpack};
+use super::{sum, unpack, wait_raised};
 
 /// The first is in checkpoints and the history, the second only in the log.
 const MERCHANTS: [&str; 2] = ["early", "late"];
-const SHARDS: u64 = 12;
 
 /// An unpacked archive of `tests/released`, with its simulated providers running.
 pub(super) struct World {
@@ -129,6 +127,7 @@ impl World {
             (0..2).all(|at| status["channels"][at]["up"] == true)
                 && listeners.iter().all(|address| get(address, "/ready").is_ok())
         });
+        wait_raised(deployment, 1);
         site
     }
 
@@ -143,10 +142,6 @@ impl World {
             self.command("payswitch", &format!("restore {backups} --like site-1.toml --dir new"));
         done(&restore.stdin(File::open(phrase).unwrap()).output().unwrap());
         self.config = "new/site.toml";
-    }
-
-    pub(super) fn is_at(&self, level: u16) -> bool {
-        sum(&self.deployment, "level") == u64::from(level) * SHARDS
     }
 
     pub(super) fn shops(&self) -> [Shop<'_>; 2] {
@@ -320,7 +315,7 @@ const OLD_NET: i64 = 3_000 + 1_000 + 600 - 1;
 const TRADE_NET: i64 = 700 - 5 + 1_800;
 
 #[test]
-fn released_shops_work_before_and_after_the_level_rises() {
+fn released_shops_work_before_and_after_a_crash() {
     let world = World::new();
     let use_all = |n| {
         world.assert_preserved();
@@ -331,12 +326,10 @@ fn released_shops_work_before_and_after_the_level_rises() {
     };
     let site = world.serve();
     use_all(1);
-    assert!(world.is_at(8) && sum(&world.deployment, "checkpoint") > 0);
+    assert!(sum(&world.deployment, "checkpoint") > 0);
     wait_until("the history was read", || world.deployment.metric("history_reads_total") > 0);
-
-    done(&world.payswitch("admin level raise"));
-    wait_until("every shard has followed", || world.is_at(Level::NEWEST.number()));
     site.kill();
+
     let _site = world.serve();
     use_all(2);
     world.assert_totals(2 * 400, 2 * (OLD_NET + 2 * (TRADE_NET + 1_000)));
