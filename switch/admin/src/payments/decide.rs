@@ -85,8 +85,7 @@ async fn preview(
     let (decision, note) = (parse_decision(request)?, note(&request.note)?);
     // Proposals are local to a site, so both operators must send theirs to the shard's leader.
     site.control.check_leads(Owner::Merchant(target.mch_id))?;
-    let effect =
-        wait(site.control.command(operator, preview_command(target, decision))).await?;
+    let effect = wait(site.control.command(operator, preview_command(target, decision))).await?;
     let approval = Validity::current(site);
     proposals(site).drop_invalid(&target, |first| approval.is_valid(first.operator, first.expires));
     Ok(Preview { target, decision, note, effect })

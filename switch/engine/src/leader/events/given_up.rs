@@ -1,5 +1,5 @@
 //! Given-up events (the dead-letter list). The leader gives up an event after a day without an
-//! acknowledgement, or when the outbox is full. From format level 2 on the newest stay in the
+//! acknowledgement, or when the outbox is full. The newest stay in the
 //! state, and operators can send them again.
 
 use super::PER_CALL;

@@ -13,8 +13,12 @@ use crate::queues::exchange::Item;
 use crate::replica::{ChangeOrigin, Stage};
 
 /// The settings of a new log, as `payswitch init` writes them, but no level rises by itself.
-pub(super) const NEW: LevelSettings =
-    LevelSettings { floor: Level::FLOOR, first: Level::NEWEST, namespace: Namespace::NONE, after_us: 0 };
+pub(super) const NEW: LevelSettings = LevelSettings {
+    floor: Level::FLOOR,
+    first: Level::NEWEST,
+    namespace: Namespace::NONE,
+    after_us: 0,
+};
 /// A deployment's mask for the IDs that it sends to providers. It must precede all merchants.
 const NAMESPACE: Namespace = Namespace::from_bytes([7; 16]);
 const PRODUCTION: LevelSettings = LevelSettings { namespace: NAMESPACE, ..NEW };
@@ -247,7 +251,8 @@ fn a_level_record_has_its_own_block_and_other_input_waits() {
 fn a_busy_shard_waits_for_distant_sites_before_its_level_rises() {
     const ROUND_TRIP_US: u64 = 160_000;
     let mut sites = Sites::with(3, crate::init::testing::history, |setup| {
-        (setup.levels, setup.timing) = (last_release(), crate::replica::Timing::of_round_trip(ROUND_TRIP_US));
+        (setup.levels, setup.timing) =
+            (last_release(), crate::replica::Timing::of_round_trip(ROUND_TRIP_US));
     });
     make_first_lead(&mut sites);
     add_merchants(&mut sites);

@@ -35,13 +35,7 @@ fn operators_get_the_state_of_an_evicted_payment() {
         let command = if is_second_operator {
             AdminCommand::Decide { mch_id, out_trade_no, out_refund_no, ruling, second, notes }
         } else {
-            AdminCommand::PreviewDecision {
-                mch_id,
-                out_trade_no,
-                out_refund_no,
-                ruling,
-                note: Note::EMPTY,
-            }
+            AdminCommand::PreviewDecision { mch_id, out_trade_no, out_refund_no, ruling }
         };
         let admin = AdminInput { ticket: 9, operator, command };
         sites.push(0, vec![(0, Item::Input(Input::Admin(admin)))]);

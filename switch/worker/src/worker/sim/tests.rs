@@ -96,7 +96,10 @@ fn hold(name: &str, shape: Shape, count: u64) {
     assert!(recalled > 0 || ran < 200, "no payment ever left memory");
     assert!(throttled > 0 || ran < 200, "no bulk request was ever throttled");
     assert!(gaps > 0 || ran < 200, "no site ever lost its history");
-    assert!(raised > 0 || shape.is_fixed || shape.product.is_some() || ran < 30, "no level ever rose under way");
+    assert!(
+        raised > 0 || shape.is_fixed || shape.product.is_some() || ran < 30,
+        "no level ever rose under way"
+    );
     let is_fixed = shape.authorises || shape.shares;
     assert!(rejected_parts > 0 || is_fixed || ran < 200, "no split block was ever rejected");
     let missed = !killed_in & if shape.authorises { 0b1111 } else { 0b11_0000 };
