@@ -422,11 +422,10 @@ impl Config {
     /// The settings for the log's format level.
     pub fn levels(&self) -> LevelSettings {
         // `check` rejects a level that this version does not know.
-        let has_namespace = self.log.namespace.unwrap_or(true);
         LevelSettings {
             floor: Level::FLOOR,
             first: Level::known(self.log.first_level).unwrap_or(Level::NEWEST).max(Level::FLOOR),
-            namespace: has_namespace.then(levels::random_namespace).unwrap_or_default(),
+            namespace: self.log.namespace.then(levels::random_namespace).unwrap_or_default(),
             after_us: self.replication.level_after_h * 3_600_000_000,
         }
     }

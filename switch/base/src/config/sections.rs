@@ -227,8 +227,8 @@ pub struct LogConfig {
     /// which a site leads. Nothing changes for a log that has begun.
     pub first_level: u16,
     /// Whether a new log gets a random namespace for its provider IDs. An existing log never
-    /// changes. `None` means that it does.
-    pub namespace: Option<bool>,
+    /// changes.
+    pub namespace: bool,
     /// Whether `serve` creates a missing log. A new log accepts used order IDs again.
     pub create: bool,
     /// Whether an alarm is raised even if no backup was ever attempted.
@@ -249,7 +249,7 @@ impl Default for LogConfig {
             archive_mib: None,
             archive_days: None,
             first_level: crate::engine::Level::NEWEST.number(),
-            namespace: None,
+            namespace: true,
             create: false,
             expect_backups: true,
         }
