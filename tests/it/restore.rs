@@ -1,4 +1,4 @@
-//! A single site is restored from a copy of its data, as docs/reference/older-recovery.md says.
+//! A single site is restored from a copy of its data, as docs/operate/backup.md says.
 
 mod lost;
 

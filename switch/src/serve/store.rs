@@ -29,7 +29,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 const MERGE_NICE: i32 = 5;
 /// The remedy for a single site with a damaged or incomplete history.
 const RESTORE: &str = "`payswitch history copy DIR` rebuilds the history from the log: see \
-                       docs/reference/older-recovery.md#restore-the-history";
+                       docs/operate/storage.md#restore-the-history";
 
 /// Loads the history's filters while the caller reads the log.
 pub(super) fn start_opening(config: &Config) -> HistoryLoader {

@@ -112,7 +112,8 @@ fn unreleased(status: &Status) -> impl Iterator<Item = String> {
         };
         Some(format!(
             "channel {id} is paused since the restore. Reconcile first \
-             (docs/reference/older-recovery.md), then: payswitch admin {command}"
+             (docs/reference/restore-window.md#a-recovery-without-a-window), then: \
+             payswitch admin {command}"
         ))
     })
 }

@@ -55,9 +55,7 @@ pub(super) fn without_copy(config: &Config) -> Option<String> {
         }
         Some(_) => return None,
     };
-    Some(format!(
-        "{why}: see `payswitch history copy` in docs/reference/older-recovery.md#copy-the-history"
-    ))
+    Some(format!("{why}: see `payswitch history copy` in docs/operate/storage.md#copy-the-history"))
 }
 
 /// Warns when books that fall behind would lose tags.

@@ -37,14 +37,14 @@ pub enum CopyError {
     /// Blocks between the copy and the log are gone.
     #[error(
         "the log of shard {0} does not reach back to the copy: start a new copy from the stopped \
-         site (docs/reference/older-recovery.md#copy-the-history). Archives need log.archive_mib \
+         site (docs/operate/storage.md#copy-the-history). Archives need log.archive_mib \
          and free disk space"
     )]
     TooOld(u16),
     /// The directory holds a copy that does not match this log.
     #[error(
         "shard {0} of the copy does not match this site's log: start a new copy \
-         (docs/reference/older-recovery.md#copy-the-history)"
+         (docs/operate/storage.md#copy-the-history)"
     )]
     Mismatch(u16),
     /// The copy would change a site's data, or a backup of it.
@@ -67,7 +67,7 @@ pub enum CopyError {
     /// The copy's history is damaged.
     #[error(
         "{0}. Check the copy's disk, move the copy away, and start a new one while the site's own \
-         history is intact (docs/reference/older-recovery.md#copy-the-history)"
+         history is intact (docs/operate/storage.md#copy-the-history)"
     )]
     Damaged(HistoryError),
     /// A checkpoint of the copy was damaged, and is set aside.
