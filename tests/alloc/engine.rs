@@ -12,7 +12,7 @@ use switch::engine::input::{
     Waiter,
 };
 use switch::engine::merchant::{Limits, Merchant, MerchantStatus};
-use switch::engine::{Engine, IfExists, Input, Level, Namespace, Now, Outputs};
+use switch::engine::{Engine, IfExists, Input, Level, Now, Outputs};
 
 const BATCH: u64 = 64;
 const WARM_UP: u64 = 1_000;
@@ -260,7 +260,7 @@ pub(super) fn check() {
     handle(Input::ChannelUp { channel: 1, up: true });
     handle(Input::Admin(admin));
     bench.commit();
-    bench.engine.raise_level(Level::NEWEST, Namespace::NONE, bench.now, &mut bench.out);
+    bench.engine.raise_level(Level::NEWEST, bench.now, &mut bench.out);
     while !bench.out.block.is_empty() {
         bench.commit();
     }

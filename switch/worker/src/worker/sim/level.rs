@@ -210,7 +210,9 @@ fn an_upgraded_site_takes_no_shard_while_the_last_release_keeps_shard_0_below_th
     assert!(is_served(&mut sites));
     // If it is elected anyway, it gives the shard back.
     sites.run_until(|sites| {
-        [0, 2].map(|site| sites.process(site).worker.shards[1].replica.transfer(2));
+        for site in [0, 2] {
+            sites.process(site).worker.shards[1].replica.transfer(2);
+        }
         sites.process(1).worker.shards[1].replica.is_elected()
     });
     sites.run_until(is_served);

@@ -7,7 +7,6 @@ use super::level::{NEW, add_merchants, make_first_lead};
 use super::manual::{Sites, make_payment, next_output};
 use crate::engine::Input;
 use crate::engine::input::{AdminCommand, AdminInput, Ruling};
-use crate::engine::text::Note;
 use crate::init::testing::history;
 use crate::queues::exchange::Item;
 
