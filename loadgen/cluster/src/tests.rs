@@ -100,10 +100,10 @@ fn waiting_for_channels_ends_when_all_are_up() {
 
 #[test]
 fn leaders_and_open_payments_are_read_from_leaders() {
-    const ONE: &str = r#"{"shards":[{"shard":0,"role":"leader","leader":1,"applied":9,"open":2},
-        {"shard":1,"role":"follower","leader":2,"applied":9,"open":7}]}"#;
-    const TWO: &str = r#"{"shards":[{"shard":0,"role":"follower","leader":1,"applied":9,"open":0},
-        {"shard":1,"role":"leader","leader":2,"applied":9,"open":3}]}"#;
+    const ONE: &str = r#"{"shards":[{"shard":0,"role":"leader","leader":1,"level":14,"applied":9,"open":2},
+        {"shard":1,"role":"follower","leader":2,"level":14,"applied":9,"open":7}]}"#;
+    const TWO: &str = r#"{"shards":[{"shard":0,"role":"follower","leader":1,"level":14,"applied":9,"open":0},
+        {"shard":1,"role":"leader","leader":2,"level":14,"applied":9,"open":3}]}"#;
     let (one, first) = scripted(&[("200 OK", ONE), ("200 OK", ONE), ("200 OK", ONE)]);
     let (two, second) = scripted(&[("200 OK", TWO), ("200 OK", TWO), ("200 OK", "{}")]);
     let dir = tempfile::tempdir().unwrap();

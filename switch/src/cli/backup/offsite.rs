@@ -79,10 +79,7 @@ pub(super) fn prune(out: &mut impl Write, args: &PruneArgs) -> Result<(), Failur
     for name in backup::folders(&program, scratch.path(), args.remote.folder.as_deref())? {
         let pruned = backup::prune(&program, &name, scratch.path(), period_ms, now_ms)?;
         let Some(Pruned { kept, since_ms, incomplete, deleted }) = pruned else {
-            print(
-                out,
-                format_args!("{name}: skipped until it has a full backup from this release\n"),
-            )?;
+            print(out, format_args!("{name}: skipped until it has a full backup with an index\n"))?;
             continue;
         };
         let ([manifests, objects, tails], since) = (deleted, timestamp(since_ms));

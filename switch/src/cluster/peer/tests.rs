@@ -279,8 +279,8 @@ fn an_impostor_is_rejected_with_a_close_code() {
         ("site-2", all(Hello { cluster: 1, ..right }), wrong_site, "cluster 1"),
         ("site-2", all(Hello { shards: 5, ..right }), wrong_site, "5 shards"),
         ("site-2", all(Hello { voters: 0b1010, ..right }), wrong_site, "`voter`"),
-        ("site-2", all(Hello { election_us: 160_000, ..right }), wrong_site, "is 160 ms"),
-        ("site-2", all(Hello { election_us: 480_000, ..right }), wrong_site, "is 480 ms"),
+        ("site-2", all(Hello { election_us: 30_000, ..right }), wrong_site, "is 30 ms"),
+        ("site-2", all(Hello { election_us: 990_000, ..right }), wrong_site, "is 990 ms"),
         (
             "site-2",
             [Urgent, Urgent, Bulk, Snapshots].map(|kind| (right, kind)),

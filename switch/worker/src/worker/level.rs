@@ -62,8 +62,8 @@ impl fmt::Display for LevelReport {
             return match list.is_empty() {
                 true => write!(
                     f,
-                    ", which takes effect when an upgraded site is elected for shard 0, or with \
-                     `payswitch admin level raise`"
+                    ", which takes effect once an upgraded site is elected for shard 0: drain its \
+                     leader, or run `payswitch admin level raise`"
                 ),
                 false => write!(
                     f,

@@ -193,6 +193,11 @@ fn the_raise_waits_for_a_connected_site_that_cannot_read_the_level_and_names_it(
     sites.process(2).worker.shards.iter_mut().for_each(|it| it.replica.set_incomplete(true));
     run_for(&mut sites, 5 * SECOND);
     assert!(levels(&mut sites, 0).iter().all(|level| *level < Level::FLOOR));
+    // The elected sites report no leader, so they are not ready, and raise an alarm.
+    for shard in 0..2 {
+        let reported = [0, 1].map(|it| sites.process(it).worker.shards[shard].replica.leader());
+        assert!(reported.contains(&0), "{reported:?}");
+    }
     let status = sites.process(0).worker.levels.report().to_string();
     assert!(status.contains("waits for site 3") && status.contains("or stop it"), "{status}");
     disconnect_third(&mut sites);
