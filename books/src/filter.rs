@@ -2,7 +2,7 @@
 
 use crate::{BookRecord, Kind, State};
 use protocol::channel::is_part_of_card_ref;
-use protocol::code::Method;
+use protocol::code::{Method, Scene};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, ShortText, TransactionId};
 use protocol::money::Currency;
 
@@ -35,6 +35,8 @@ pub struct Filter {
     pub account: Option<String>,
     /// How the payer paid.
     pub method: Option<Method>,
+    /// Where the payer paid. A refund has its payment's scene.
+    pub scene: Option<Scene>,
     /// The order ID. It matches the payment and its refunds.
     pub out_trade_no: Option<OutTradeNo>,
     /// The refund ID.
@@ -109,6 +111,7 @@ impl Filter {
                 record.account.as_deref().is_some_and(|it| is_of_account(it, wanted))
             })
             && self.method.is_none_or(|method| record.method == method)
+            && self.scene.is_none_or(|scene| record.scene == scene)
             && self.out_trade_no.is_none_or(|wanted_id| record.out_trade_no == wanted_id)
             && self.out_refund_no.is_none_or(|wanted_id| record.out_refund_no == Some(wanted_id))
             && self.transaction_id.is_none_or(|id| record.transaction_id == id)

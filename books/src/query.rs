@@ -118,6 +118,8 @@ pub enum GroupBy {
     Account,
     /// How the payer paid.
     Method,
+    /// Where the payer paid.
+    Scene,
     /// The receiver of a share.
     Receiver,
     /// The wallet.
@@ -137,6 +139,7 @@ impl fmt::Display for GroupBy {
             Self::Channel => f.write_str("channel"),
             Self::Account => f.write_str("account"),
             Self::Method => f.write_str("method"),
+            Self::Scene => f.write_str("scene"),
             Self::Receiver => f.write_str("receiver"),
             Self::Provider => f.write_str("provider"),
             Self::Reason => f.write_str("reason"),
@@ -155,15 +158,14 @@ impl FromStr for GroupBy {
             ("channel", _) => Ok(Self::Channel),
             ("account", _) => Ok(Self::Account),
             ("method", _) => Ok(Self::Method),
+            ("scene", _) => Ok(Self::Scene),
             ("receiver", _) => Ok(Self::Receiver),
             ("provider", _) => Ok(Self::Provider),
             ("reason", _) => Ok(Self::Reason),
             ("hour", _) => Ok(Self::Hour),
             (_, Some(name)) if !name.is_empty() => Ok(Self::Tag(name.into())),
-            _ => {
-                Err("expected mch, channel, provider, account, method, reason, hour, receiver or \
-                      tag.NAME")
-            }
+            _ => Err("expected mch, channel, provider, account, method, scene, reason, hour, \
+                     receiver or tag.NAME"),
         }
     }
 }
@@ -331,6 +333,7 @@ impl Parameters {
                 .take("channel", |text| text.parse().map_err(|_| "expected a channel ID"))?,
             account: self.take("account", str::parse)?,
             method: self.value("method")?,
+            scene: self.value("scene")?,
             out_trade_no: self.value("out_trade_no")?,
             out_refund_no: self.value("out_refund_no")?,
             transaction_id: self.value("transaction_id")?,

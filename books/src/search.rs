@@ -130,6 +130,7 @@ impl Search {
             (&[Column::State], text(state)),
             (&[Column::Currency], text(filter.currency)),
             (&[Column::Method], text(filter.method.map(|method| method.name()))),
+            (&[Column::Scene], text(filter.scene.map(|scene| scene.name()))),
             (&[Column::Method], text(filter.card_ref.map(|_| Method::Card.name()))),
         ];
         let texts =

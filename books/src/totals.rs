@@ -221,6 +221,7 @@ impl Sums {
             GroupBy::Hour => Column::At,
             GroupBy::Account => Column::Account,
             GroupBy::Method => Column::Method,
+            GroupBy::Scene => Column::Scene,
             GroupBy::Receiver => Column::Receiver,
             GroupBy::Tag(_) => Column::Tags,
         });

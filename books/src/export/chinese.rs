@@ -3,14 +3,14 @@
 use super::spreadsheet_cell;
 use crate::calendar::offset_text;
 use crate::{BookRecord, Kind, Providers, State, Zone, rfc3339};
-use protocol::code::{Method, Reason};
+use protocol::code::{Method, Reason, Scene};
 use protocol::money::Currency;
 
 /// The headings after the two times. Other currencies have their own columns, so that the sum of a
-/// column of yuan is always right.
+/// column of yuan is always right. Spreadsheets refer to columns by position, so new ones go last.
 const HEADINGS: &str = "类型,状态,门店名称,钱包,支付方式,币种,金额（元）,收支金额（元）,\
     外币金额,外币收支金额,原因,商户号,商户订单号,退款单号,平台交易号,支付机构交易号,退款原因,\
-    分账接收方,标签";
+    分账接收方,标签,场景";
 
 /// Writes the records, after the byte order mark and the headings if these are the `first`.
 pub(super) fn csv(
@@ -33,7 +33,7 @@ pub(super) fn csv(
     file.into()
 }
 
-fn cells(record: &BookRecord, zone: &Zone, providers: &Providers) -> [String; 21] {
+fn cells(record: &BookRecord, zone: &Zone, providers: &Providers) -> [String; 22] {
     let currency = record.currency;
     let (money, none) =
         ([record.amount, record.net].map(|it| decimal(currency, it)), <_>::default());
@@ -62,6 +62,7 @@ fn cells(record: &BookRecord, zone: &Zone, providers: &Providers) -> [String; 21
         text(record.refund_reason.as_ref()),
         text(record.receiver.as_ref()),
         text(tags.map(|tags| tags.as_json()).filter(|json| *json != "{}")),
+        scene(record.scene).into(),
     ]
 }
 
@@ -112,6 +113,16 @@ fn method(method: Method) -> &'static str {
         Method::Bank => "银行转账",
         Method::Micropay => "付款码支付",
         Method::QrCode => "扫码支付",
+    }
+}
+
+fn scene(scene: Scene) -> &'static str {
+    match scene {
+        Scene::Pos => "门店收银",
+        Scene::Web => "网页",
+        Scene::App => "App",
+        Scene::Unattended => "自助设备",
+        Scene::Recurring => "周期扣款",
     }
 }
 

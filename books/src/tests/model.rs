@@ -30,7 +30,8 @@ fn records() -> impl Strategy<Value = Vec<BookRecord>> {
     );
     let record = (select(MERCHANTS), 0..40_u64, time(), how, tags).prop_map(
         |(merchant, n, at, (kind, amount, channel, account, euro), tags)| {
-            let paid = payment(merchant, n, at);
+            let scene = [Scene::Pos, Scene::App, Scene::Recurring][n as usize % 3];
+            let paid = BookRecord { scene, ..payment(merchant, n, at) };
             let back = |kind, ordinal| BookRecord { kind, ..refund(&paid, ordinal, at) };
             let (record, moved, net) = match kind {
                 0 => (
@@ -80,6 +81,7 @@ fn parameters() -> impl Strategy<Value = Vec<(String, String)>> {
         1 => one_of("state", &["PAID", "FAILED", "SUCCESS"]),
         1 => one_of("currency", &["CNY", "EUR"]),
         1 => one_of("method", &["CARD", "WALLET"]),
+        2 => one_of("scene", &["RECURRING", "POS", "WEB"]),
         1 => one_of("amount_min", &["2", "3"]),
         1 => one_of("amount_max", &["3", "4"]),
         1 => one_of("channel", &["2", "10"]),
@@ -178,6 +180,7 @@ fn naive_totals(records: &[&BookRecord], offset_min: i64, by: &str) -> Vec<Value
             "mch" => json!(record.mch_id.as_str()),
             "channel" => json!(record.channel.map(|id| id.to_string())),
             "method" => json!(record.method.name()),
+            "scene" => json!(record.scene.name()),
             "reason" => json!(record.reason.name()),
             "hour" => json!(rfc3339(record.at, offset_min as i16)[11..13]),
             "provider" => json!(record.channel.map(|id| match (id, record.method) {
@@ -257,7 +260,7 @@ proptest! {
         queries in prop::collection::vec((
             parameters(),
             select(&[("+00:00", 0), ("+08:00", 480), ("-03:30", -210)][..]),
-            select(&["", "mch", "channel", "method", "provider", "reason", "hour", "tag.store"][..]),
+            select(&["", "mch", "channel", "method", "scene", "provider", "reason", "hour", "tag.store"][..]),
         ), 6),
     ) {
         let mut site = site(&records, layout);

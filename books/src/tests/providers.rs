@@ -61,7 +61,7 @@ fn the_chinese_export_has_words_local_times_and_yuan_in_their_own_columns() {
     site.live.providers = providers();
     let head = "\u{feff}完成时间（UTC+08:00）,创建时间（UTC+08:00）,类型,状态,门店名称,钱包,支付方式,币种,\
                 金额（元）,收支金额（元）,外币金额,外币收支金额,原因,商户号,商户订单号,退款单号,\
-                平台交易号,支付机构交易号,退款原因,分账接收方,标签\r\n";
+                平台交易号,支付机构交易号,退款原因,分账接收方,标签,场景\r\n";
     assert_eq!(site.export(Format::Chinese).unwrap(), head.as_bytes());
 
     let paid = |n| payment("M1", n, MIDNIGHT + 16 * HOUR + n);
@@ -70,7 +70,7 @@ fn the_chinese_export_has_words_local_times_and_yuan_in_their_own_columns() {
     let (state, reason) = (State::Failed, Reason::InsufficientFunds);
     let records = [
         refund(&in_store(0, "望京店"), 1, MIDNIGHT + 16 * HOUR),
-        in_currency(1, *b"JPY"),
+        BookRecord { scene: Scene::Recurring, ..in_currency(1, *b"JPY") },
         in_currency(2, *b"ZZZ"),
         BookRecord { state, reason, moved: 0, net: 0, channel: Some(3), tags: None, ..paid(3) },
         in_store(4, "=cmd|\"a\",<b>\r\n;@x"),
@@ -89,6 +89,7 @@ fn the_chinese_export_has_words_local_times_and_yuan_in_their_own_columns() {
             records[0].transaction_id
         )
     );
+    assert_eq!([&rows[0][21], &rows[1][21]], ["App", "周期扣款"]);
     assert_eq!(cells(1, 7..12), "JPY|||1250|1250");
     assert_eq!(cells(2, 7..11), "ZZZ|||最小货币单位 1250");
     assert_eq!(cells(3, 3..13), "失败|（未知）|未知|钱包|CNY|12.50|0.00|||余额不足");

@@ -65,6 +65,7 @@ fn an_invalid_parameter_is_rejected_with_its_name_and_the_cause() {
         ("\u{1b}[2J=1", "\\u{1b}[2J: unknown parameter"),
         ("kind=\u{202e}", "kind: \"\\u{202e}\": expected one of payment, refund, reversal, orphan"),
         ("state=done", "state: \"done\": expected open, or one of PAID, FAILED"),
+        ("scene=renewal", "scene: \"renewal\": expected one of POS, WEB, APP, UNATTENDED, RECUR"),
         ("amount_min=12.50", "amount_min: \"12.50\": expected a whole number of minor units"),
         ("amount_min=2&amount_max=1", "amount_max: must be at least amount_min"),
         ("transaction_id=1.05E+17", "transaction_id: \"1.05E+17\": expected 18 digits"),

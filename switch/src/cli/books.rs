@@ -46,7 +46,8 @@ enum BooksCommand {
     },
     /// Sums by day and currency.
     Totals {
-        /// Also group by mch, channel, provider, account, method, reason, hour, receiver or tag.NAME.
+        /// Also group by mch, channel, provider, account, method, scene, reason, hour, receiver or
+        /// tag.NAME.
         #[arg(long, value_name = "WHAT")]
         by: Option<String>,
         #[command(flatten)]

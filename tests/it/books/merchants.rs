@@ -251,6 +251,7 @@ fn lists_are_paged_and_added_up(shop: &Shop) {
     assert_eq!(page["lines"].as_array().unwrap()[..], all[..2]);
     assert!(page["as_of"].is_u64(), "{page}");
     assert_eq!(amounts(&shop.list("kind=payment&amount_min=200&amount_max=300")), [300, 200]);
+    assert!(shop.list("scene=RECURRING").is_empty());
     let refunds = shop.get_own(&format!("/v1/payments/{OWN}/o%7C1/refunds")).json();
     assert_eq!(refunds["lines"], json!([all[1], all[0]]));
     assert_eq!(shop.get_own(&format!("/v1/payments/{OWN}/o|2/refunds")).json()["lines"], json!([]));

@@ -297,6 +297,9 @@ fn reports_name_the_user(shop: &mut Shop) {
     shop.page.press("Enter");
     shop.page.until("location.hash == '#/payments?id=coffee'");
 
+    shop.page.visit("payments?scene=RECURRING");
+    shop.page.shows("main", "No payments found");
+
     shop.page.visit("payments?view=refunds&from=2020-01-01&to=2099-01-01");
     shop.page.click("Export");
     let file = shop.saved(&format!("{SHOP}_2020-01-01_2099-01-01.csv"));

@@ -113,7 +113,12 @@ fn takings_and_a_receipt_are_saved(desk: &mut Desk) {
     let list = desk.saved("payments_M000001_");
     assert!(list.starts_with('\u{feff}'), "spreadsheets need the mark: {list}");
     assert_eq!(list.lines().filter(|line| line.contains(ORDER)).count(), 2, "{list}");
+    assert!(list.lines().next().unwrap().ends_with(",\"Scene\""), "{list}");
 
+    desk.visit("totals?mch=M000001&scene=RECURRING");
+    desk.page.shows(".empty", "No payment that finished");
+    desk.visit("totals?mch=M000001&by=scene");
+    desk.page.shows("thead", "Scene");
     desk.visit("totals?mch=M000001");
     desk.page.click("Tag “till”");
     desk.page.shows("tbody", "=1+1");

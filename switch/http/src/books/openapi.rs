@@ -33,7 +33,7 @@ pub(crate) fn operations() -> [(&'static str, Value); 10] {
     let by = vec![query(
         "by",
         text(),
-        "Also group by `channel`, `provider`, `account`, `method`, `reason`, `hour` (`00` to `23`), `receiver` or `tag.NAME`.",
+        "Also group by `channel`, `provider`, `account`, `method`, `scene`, `reason`, `hour` (`00` to `23`), `receiver` or `tag.NAME`.",
     )];
     let format = vec![
         query("format", one_of(&["csv", "parquet", "jsonl"]), "The file format; `csv` by default."),
@@ -142,6 +142,7 @@ fn filters() -> Vec<Value> {
         query("channel", integer(), "The channel ID."),
         query("account", text(), "The merchant's account at the provider."),
         query("method", Named::<Method>::schema(), "How the payer paid."),
+        query("scene", Named::<Scene>::schema(), "Where the payment happened. `RECURRING` matches renewals and their refunds."),
         query("out_trade_no", text(), "The merchant's order ID."),
         query("out_refund_no", text(), "The merchant's refund ID."),
         query("transaction_id", text(), "The transaction ID that payswitch assigned."),

@@ -56,6 +56,9 @@ pub(super) struct FilterArgs {
     /// Such as WALLET or QR_CODE.
     #[arg(long)]
     method: Option<String>,
+    /// Such as POS, or RECURRING for renewals and their refunds.
+    #[arg(long)]
+    scene: Option<String>,
     /// Order ID.
     #[arg(long, value_name = "NUMBER")]
     out_trade_no: Option<String>,
@@ -97,6 +100,7 @@ impl FilterArgs {
             ("channel", self.channel),
             ("account", self.account),
             ("method", self.method),
+            ("scene", self.scene),
             ("out_trade_no", self.out_trade_no),
             ("out_refund_no", self.out_refund_no),
             ("transaction_id", self.transaction_id),

@@ -52,10 +52,11 @@ fn record(n: u64) -> BookRecord {
     };
     let (amount, capture_ref) =
         if n == 2 { (100_000, Some("A1/636112000002")) } else { (1250, None) };
+    let scene = if n == 3 { "RECURRING" } else { "APP" };
     serde_json::from_value(json!({
         "kind": "payment", "at": FIRST_MS + n, "created_at": FIRST_MS, "ordinal": 0,
         "transaction_id": format!("105{n:015}"), "mch_id": "M1", "out_trade_no": format!("order-{n}"),
-        "state": "PAID", "reason": "NONE", "method": "WALLET", "scene": "APP", "currency": "CNY",
+        "state": "PAID", "reason": "NONE", "method": "WALLET", "scene": scene, "currency": "CNY",
         "amount": amount, "moved": 1250, "net": 1250, "channel": 1, "tags": tags,
         "capture_ref": capture_ref, "provider": "other",
     }))
@@ -105,6 +106,18 @@ fn a_partial_capture_is_shown_found_and_exported() {
         assert_eq!(["1000.00", "12.50"].map(|it| list.contains(it)), [is_found; 2], "{list}");
     }
     assert!(books("export --format csv --out-trade-no order-2").contains(",A1/636112000002"));
+}
+
+#[test]
+fn renewals_are_separated_by_their_scene() {
+    let copy = Fixture::new();
+    let books = |line: &str| copy.run(&format!("books {line} --dir @/copy --day 2026-12")).unwrap();
+    let totals: Value = serde_json::from_str(&books("totals --by scene --json")).unwrap();
+    let count = |it: &Value| json!([it["group"], it["paid_count"]]);
+    let counts: Value = totals["groups"].as_array().unwrap().iter().map(count).collect();
+    assert_eq!(counts, json!([["APP", 1_199], ["RECURRING", 1]]));
+    let export = books("export --format csv --scene recurring");
+    assert!(export.lines().count() == 2 && export.contains(",order-3,"), "{export}");
 }
 
 #[test]

@@ -9,14 +9,14 @@ import { channels } from "./live.js";
 import { merchant_field } from "./names.js";
 import { field, notice, select, tabs } from "./parts.js";
 import { redraw } from "./redraw.js";
-import { KINDS, METHODS, STATES } from "./words.js";
+import { KINDS, METHODS, SCENES, STATES } from "./words.js";
 
 /** @import { Parameters, Query } from "./address.js" */
 
 /** States that are not final. The books list them whatever their age. */
 export const OPEN = ["open", "PROCESSING", "WAIT_PAYER", "MANUAL"];
 /** The filters behind "More filters". */
-const RARE = ["kind", "method", "currency", "moved_min", "moved_max", "amount_min", "amount_max", "account", "id_suffix", "utc_offset"];
+const RARE = ["kind", "method", "scene", "currency", "moved_min", "moved_max", "amount_min", "amount_max", "account", "id_suffix", "utc_offset"];
 /** Read once: fields that moved would lose what was typed. */
 const IS_NARROW = matchMedia("(max-width: 600px)").matches;
 /** How far a remembered time may be off. */
@@ -62,7 +62,7 @@ function around(query) {
 
 /** The books' parameters for a view's address. @param {Query} query @returns {Parameters} */
 export function parameters(query) {
-  const { mch, kind, state, channel, account, method, id_suffix, tag, tag_value } = query;
+  const { mch, kind, state, channel, account, method, scene, id_suffix, tag, tag_value } = query;
   const currency = query.currency?.toUpperCase() ?? "";
   if (!tag !== !tag_value) throw new Failure("input", t("To filter by tag, enter both its name and its value"));
   const [amount_min, amount_max, moved_min, moved_max] = [query.amount_min, query.amount_max, query.moved_min, query.moved_max]
@@ -70,7 +70,7 @@ export function parameters(query) {
   // Without a currency, an amount has two decimals.
   const amount = query.amount && parse_amount(query.amount, currency || "CNY"), exact = query.amount ? { amount_min: amount, amount_max: amount } : {};
   const tagged = tag ? { [`tag.${tag}`]: tag_value } : {};
-  return { ...(query.time ? around(query) : span(query)), utc_offset: offset_of(query), mch, kind, state, channel, account, method, currency, id_suffix,
+  return { ...(query.time ? around(query) : span(query)), utc_offset: offset_of(query), mch, kind, state, channel, account, method, scene, currency, id_suffix,
     amount_min, amount_max, moved_min, moved_max, ...exact, ...tagged };
 }
 
@@ -122,6 +122,7 @@ export function filters(page, query) {
     ${any(t("Channel"), "channel", channels().map(({ number, name }) => [`${number}`, name]))}
     ${text(t("Tag"), "tag", t("such as store"))}${text(t("Tag value"), "tag_value")}`;
   const rare = html`${any(t("Kind"), "kind", Object.entries(KINDS))}${any(t("Method"), "method", Object.entries(METHODS))}
+    ${any(t("Scene"), "scene", Object.entries(SCENES))}
     ${text(t("Currency"), "currency", t("such as CNY"))}${text(t("Actual amount from"), "moved_min")}${text(t("Actual amount up to"), "moved_max")}
     ${text(t("Requested from"), "amount_min")}${text(t("Requested up to"), "amount_max")}
     ${text(t("Account at the provider"), "account")}${text(t("ID ends in"), "id_suffix")}${text(t("Time zone (UTC offset)"), "utc_offset", offset_of(query))}`;

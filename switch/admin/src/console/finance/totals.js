@@ -1,4 +1,4 @@
-// The books' totals by day, merchant, channel, method or tag.
+// The books' totals by day, merchant, channel, method, scene or tag.
 
 import { html, nothing } from "./lit-html.js";
 import { address, go, submitted } from "./address.js";
@@ -11,7 +11,7 @@ import { channel_name } from "./live.js";
 import { merchant_label, merchant_names } from "./names.js";
 import { Download, card, empty, heading, loaded, refresh_button, table, tabs, written } from "./parts.js";
 import { by_currency } from "./sums.js";
-import { METHODS, word } from "./words.js";
+import { METHODS, SCENES, word } from "./words.js";
 
 /** @import { Page, Parameters, Query, Visit } from "./address.js" */
 /** @import { Column } from "./parts.js" */
@@ -34,6 +34,7 @@ const GROUPINGS = {
   mch: { name: t("Merchant"), text: merchant_label, filter: mch => ({ mch }) },
   channel: { name: t("Channel"), text: channel_name, filter: channel => ({ channel }) },
   method: { name: t("Method"), text: code => word(code, METHODS), filter: method => ({ method }) },
+  scene: { name: t("Scene"), text: code => word(code, SCENES), filter: scene => ({ scene }) },
 };
 /** Figure, name, whether it is an amount, and the classes of its column. @type {[Figure, string, boolean, string][]} */
 const FIGURES = [

@@ -7,7 +7,7 @@ import { ZONE, decimal, number } from "./format.js";
 import { t } from "./language.js";
 import { merchant_names } from "./names.js";
 import { refunded_amounts } from "./refunded.js";
-import { KINDS, METHODS, ORIGINS, REASONS, record_state, word } from "./words.js";
+import { KINDS, METHODS, ORIGINS, REASONS, SCENES, record_state, word } from "./words.js";
 
 /** @import { Parameters, Query } from "./address.js" */
 
@@ -89,6 +89,7 @@ function columns(zone, merchants, channels) {
     [t("Store"), text(line => line.tags?.store)],
     [t("Tags"), text(({ tags }) => (tags ? Object.entries(tags).map(pair => pair.join(": ")).join(" | ") : t("Tags unknown")))],
     [`${t("Accepted")} (${in_zone})`, line => time(line.created_at)],
+    [t("Scene"), text(line => word(line.scene, SCENES))],
   ];
 }
 

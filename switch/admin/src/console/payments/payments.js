@@ -16,7 +16,7 @@ import { KINDS, METHODS, ORIGINS, REASONS, is_sharing, word } from "./words.js";
 /** @import { Column } from "./parts.js" */
 /**
  * @typedef {{ kind: string, at?: number, created_at: number, mch_id: string, out_trade_no: string, out_refund_no?: string, origin?: string,
- *   state: string, reason: string, method: string, currency: string, amount: number, moved: number, channel?: number,
+ *   state: string, reason: string, method: string, scene: string, currency: string, amount: number, moved: number, channel?: number,
  *   transaction_id: string, net: number, refunded?: number, account?: string, charge_no?: string, refund_no?: string, channel_ref?: string,
  *   capture_ref?: string, receiver?: string, refund_reason?: string, tags: Record<string, string> | null }} Line
  */

@@ -11,7 +11,7 @@ import { merchant, own_store } from "./session.js";
 import { grouped } from "./sums.js";
 import { clock, day_of, day_text, days_text, moment, ms_of, plus_days, today, valid_day } from "./time.js";
 import { aside, empty, field, heading, notice, select, tabs, written } from "./widgets.js";
-import { KINDS, wallet_name, word } from "./words.js";
+import { KINDS, SCENES, wallet_name, word } from "./words.js";
 
 /** @import { Parameters } from "./address.js" */
 /** @import { Lines } from "./records.js" */
@@ -62,11 +62,11 @@ function amount_filter(text) {
 
 /** @param {Query} query @returns {Parameters} */
 function filter_of(query) {
-  const { amount, id, ending, store, view } = query, [days] = period(query);
+  const { amount, id, ending, store, scene, view } = query, [days] = period(query);
   if (`${days.from}` > `${days.to}`) throw new Failure("input", t("The first day must not be after the last."));
   return {
     ...days, ...VIEWS[view]?.[1], ...amount && amount_filter(amount),
-    [ending ? "id_suffix" : "number"]: id, "tag.store": own_store() ? "" : store,
+    [ending ? "id_suffix" : "number"]: id, "tag.store": own_store() ? "" : store, scene,
   };
 }
 
@@ -78,13 +78,14 @@ const store_picker = chosen =>
   select(t("Store"), "store", [["", t("All stores")], ...(stores.get(merchant) ?? []).map(it => /** @type {[string, string]} */ ([it, it]))], chosen);
 
 /** @param {Query} query */
-const form = ({ amount, id, from, to, time, store, view }) => html`
+const form = ({ amount, id, from, to, time, store, scene, view }) => html`
   <form class="card search" role="search" @submit=${submitted(values => go(address("payments", { ...values, id: typed_id(values.id), view })))}>
     ${field(t("Amount"), "amount", { value: amount, mode: "decimal", hint: "0.00" })}
     ${field(t("Transaction or order ID"), "id", { value: id, max: 96, hint: t("or transaction's last 4") })}<button class="main">${t("Search")}</button>
-    <details ?open=${!!(from || to || time || store)}><summary>${own_store() ? t("Time") : t("Time and store")}</summary><div class="fields">
+    <details ?open=${!!(from || to || time || store || scene)}><summary>${t("More filters")}</summary><div class="fields">
       ${field(t("First day"), "from", { value: from, type: "date" })}${field(t("Last day"), "to", { value: to, type: "date" })}
-      ${field(t("At about"), "time", { value: time, type: "time" })}${own_store() ? nothing : store_picker(store)}</div></details></form>`;
+      ${field(t("At about"), "time", { value: time, type: "time" })}${own_store() ? nothing : store_picker(store)}
+      ${select(t("Scene"), "scene", [["", t("All")], ...Object.entries(SCENES)], scene)}</div></details></form>`;
 
 /** @param {Line} line */
 function row(line) {

@@ -8,7 +8,7 @@ import { t } from "./language.js";
 import { cash, loaded } from "./parts.js";
 import { own_store } from "./session.js";
 import { aside, card, meter, notice, written } from "./widgets.js";
-import { wallet_name } from "./words.js";
+import { SCENES, wallet_name, word } from "./words.js";
 
 /**
  * @typedef {Record<typeof FIELDS[number], number>} Sum
@@ -90,21 +90,26 @@ function breakdown(title, groups, currency, name, yesterday) {
 }
 
 /**
- * Loads a period's totals by wallet and by store, after the screen's own report.
+ * Loads a period's totals by wallet, store and scene, after the screen's own report.
  * @param {{ from: string, to?: string }} period @param {AbortSignal} signal
  */
 export function watch_breakdowns(period, signal) {
   /** @type {(by: string) => Promise<Group[]>} */
   const load = async by => (await get("/totals", { ...period, by }, signal)).groups;
-  const watched = watch(signal, async () => ({ wallets: await load("provider"), stores: own_store() ? [] : await load("tag.store") }));
+  const watched = watch(signal, async () =>
+    ({ wallets: await load("provider"), stores: own_store() ? [] : await load("tag.store"), scenes: await load("scene") }));
   /** @param {string} currency @param {{ from: string, to: string }} days Those that are counted. @param {string} [yesterday] */
   function view(currency, days, yesterday) {
     // Midnight may have passed between the screen's reports.
     const own = (/** @type {Group[]} */ groups = []) => groups.filter(it => it.currency === currency && it.day <= days.to);
     const store = (/** @type {string} */ key) =>
       (key === UNKNOWN ? t("Unknown") : key ? html`<a href=${address("payments", { ...days, store: key })}>${written(key)}</a>` : t("No store"));
+    const scene = (/** @type {string} */ key) => html`<a href=${address("payments", { ...days, scene: key })}>${word(key, SCENES)}</a>`;
+    // Scenes only matter to a merchant with renewals.
+    const scenes = own(watched.value?.scenes), has_renewals = scenes.some(it => it.group === "RECURRING");
     return html`<div class="pair">${breakdown(t("By wallet"), own(watched.value?.wallets), currency, wallet_name, yesterday)}
-      ${breakdown(t("By store"), own(watched.value?.stores), currency, store, yesterday)}</div>`;
+      ${breakdown(t("By store"), own(watched.value?.stores), currency, store, yesterday)}
+      ${has_renewals ? breakdown(t("By scene"), scenes, currency, scene, yesterday) : nothing}</div>`;
   }
   const status = () => loaded(watched, () => nothing);
   return { reload: watched.reload, view, status };

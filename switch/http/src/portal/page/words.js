@@ -31,6 +31,9 @@ export const KINDS = {
   share: t("Profit share"), finish: t("End of sharing"),
 };
 
+/** @type {Record<string, string>} */
+export const SCENES = { POS: t("Point of sale"), WEB: t("Web page"), APP: t("App"), UNATTENDED: t("Unattended device"), RECURRING: t("Recurring charge") };
+
 /** Where a refund was made, if not here. @type {Record<string, string>} */
 export const ORIGINS = { PROVIDER: t("Refunded at the wallet"), CHARGEBACK: t("Chargeback"), LOST: t("Recovered refund") };
 
