@@ -111,7 +111,7 @@ type LinkRequest struct {
 	Amount     int64
 	Currency   string
 	Subject    string
-	TimeExpire time.Time // at most 24 hours ahead
+	TimeExpire time.Time // at most 90 days ahead
 
 	ReturnURL string
 	Tags      map[string]string

@@ -207,7 +207,7 @@ fn creating_needs_valid_terms_and_a_valid_token(world: &World) {
     let path = format!("links/{SHOP}/a");
     for (field, value) in [
         ("return_url", json!("javascript://a/%0Aalert(1)")),
-        ("time_expire", json!(now_ms() + 25 * 3_600_000)),
+        ("time_expire", json!(now_ms() + 91 * 86_400_000)),
         ("subject", json!("茶".repeat(257))),
     ] {
         assert_eq!(world.api("PUT", &path, &terms(json!({ field: value })))["field"], field);

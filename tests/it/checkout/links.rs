@@ -34,6 +34,9 @@ fn a_recorded_link_keeps_its_terms() {
     world.link("brief", json!({ "time_expire": now_ms() + 3_000 }));
     only_the_expiry_may_differ_in_a_retry(&world);
     bad_terms_create_nothing(&world);
+    let in_90_days = now_ms() + 90 * 86_400_000;
+    world.link("long", json!({ "time_expire": in_90_days }));
+    assert_eq!(world.state("long")["time_expire"], in_90_days);
     payment_routes_point_to_the_link(&world);
     every_kind_of_close_is_permanent(&world);
     an_operator_closes_a_link_and_its_open_try(&world);
@@ -92,7 +95,7 @@ fn bad_terms_create_nothing(world: &World) {
         ("tags", nine),
         ("tags", json!({ "wallets": "alipay" })),
         ("tags", json!({ "to.wechatpay.unknown": "1", "to.alipay.unknown": "1" })),
-        ("time_expire", json!(now_ms() + 25 * 3_600_000)),
+        ("time_expire", json!(now_ms() + 91 * 86_400_000)),
     ] {
         let response = world.call("PUT", "links", "bad", &terms(json!({ field: value })));
         assert_eq!(response["field"], field, "{response}");

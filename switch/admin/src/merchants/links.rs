@@ -44,7 +44,7 @@ fn parse(request: &CreateLinkRequest) -> Result<StaffLink, ApiError> {
         return Err(ApiError::bad_request("subject: must not be empty"));
     }
     if !(1..=LINK_LIFE_MAX_MS).contains(&request.valid_ms) {
-        return Err(ApiError::bad_request("valid_ms: from 1 ms to 24 hours"));
+        return Err(ApiError::bad_request("valid_ms: from 1 ms to 90 days"));
     }
     let mut random = [0; 15];
     aws_lc_rs::rand::fill(&mut random)

@@ -47,7 +47,8 @@ fn a_frozen_link_offers_only_wechat_and_is_shared(it: &mut Fixture) {
     // With the checkout's own four tags, a try inside WeChat has the most tags possible.
     let mut tags: Value = (0..6).map(|name| (name.to_string(), "x")).collect();
     (tags["profit_sharing"], tags["store"]) = (json!("true"), json!("north"));
-    let link = it.world.link("frozen", json!({ "tags": tags }));
+    let in_90_days = tests::gateway::now_ms() + 90 * 86_400_000;
+    let link = it.world.link("frozen", json!({ "tags": tags, "time_expire": in_90_days }));
     assert_eq!(it.world.payer(1).status(&link)["scan"], json!(["wechatpay"]));
     pay_in_wechat(it, &link, "68.50");
     let path = format!("/v1/payments/{SHOP}/frozen*1/shares/s");

@@ -15,13 +15,16 @@ import { badge, card, change_button, copyable, currency_field, facts, field, mer
  *   expires_ms: number }} UnusedLink
  */
 
-const VALID_HOURS = [1, 6, 24];
+const VALID_HOURS = [1, 6, 24, 3 * 24, 7 * 24, 30 * 24, 90 * 24];
+
+/** @param {number} hours */
+const life_text = hours => (hours > 24 ? count(hours / 24, "day") : count(hours, "hour"));
 
 /** @param {string} currency */
 const form = currency => html`<div class="fields">${field(t("Amount"), "amount", { required: true, mode: "decimal" })}${currency_field(currency)}</div>
   ${field(t("Subject"), "subject", { required: true, max: 32 })}
   ${field(t("Store (optional)"), "store", { max: 32 })}
-  ${select(t("Valid for"), "hours", VALID_HOURS.map(hours => [`${hours}`, count(hours, "hour")]), "24")}`;
+  ${select(t("Valid for"), "hours", VALID_HOURS.map(hours => [`${hours}`, life_text(hours)]), "24")}`;
 
 /** @param {Link} link @param {string} amount */
 const details = ({ id, url, svg, expires_ms }, amount) => html`<img class="link-code" alt=${t("QR code of the link")} src="data:image/svg+xml,${encodeURIComponent(svg)}">

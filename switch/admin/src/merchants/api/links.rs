@@ -18,7 +18,7 @@ pub struct CreateLinkRequest {
     /// The payment's tag `store`.
     #[serde(default)]
     pub store: String,
-    /// How long it can be paid, at most 24 hours.
+    /// How long it can be paid, at most 90 days.
     pub valid_ms: u64,
 }
 

@@ -267,7 +267,7 @@ fn conflict(is_committed: bool) -> PayError {
 fn explain(PayError(rejected, field, detail): &PayError) -> Rejection {
     match (rejected.0, *field) {
         (Code::Expired, _) | (_, Some("time_expire")) => {
-            RejectKind::Invalid.because("a link must expire within 24 hours")
+            RejectKind::Invalid.because("a link must expire within 90 days")
         }
         (code @ (Code::NoRoute | Code::InvalidField), _) => match detail {
             Some(detail) => RejectKind::NoWallet.because(format!("{}: {detail}", code.name())),

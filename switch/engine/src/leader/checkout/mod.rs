@@ -22,8 +22,9 @@ use protocol::message::{Checkout, CheckoutRole, CodeTerms, Profile, Tags, Wallet
 use protocol::money::Currency;
 use std::collections::BTreeMap;
 
-/// The maximum lifetime of a payment link.
-pub const LINK_LIFE_MAX_MS: u64 = 24 * 3_600_000;
+/// The maximum lifetime of a payment link. It bounds no other time: a link's close and its
+/// cancellation by a restore are permanent, and each try has its own short life.
+pub const LINK_LIFE_MAX_MS: u64 = 90 * 86_400_000;
 /// How far a try moves back in its channel's query queue, for each other open try of the same
 /// merchant and kind (link or code).
 const PENALTY_US: u64 = 10_000_000;

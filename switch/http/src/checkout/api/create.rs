@@ -36,7 +36,7 @@ request! {
         currency: Currency,
         /// What the payer buys, cut to 128 bytes of UTF-8, where each of % & = counts as three.
         subject: Truncated<TAG_VALUE_MAX>,
-        /// Unix milliseconds, at most 24 hours ahead. A retry keeps that of the first request.
+        /// Unix milliseconds, at most 90 days ahead. A retry keeps that of the first request.
         time_expire: Millis,
         /// Where the page sends the payer afterwards. A visit is not proof of payment.
         return_url: Option<ReturnUrl>,
@@ -154,7 +154,8 @@ fn rejection(response: &WithParts<OrderReply>, sent: &Pay<'_>) -> Problem {
             problem.because("this amount is not allowed for a payment link")
         }
         (_, Some(FieldAtFault(name))) if name.as_str() == "time_expire" => {
-            problem.field("time_expire", "is more than 24 hours ahead")
+            let why = "is more than 90 days ahead, or 24 hours while a site runs version 0.9.0";
+            problem.field("time_expire", why)
         }
         (_, Some(FieldAtFault(name))) => {
             problem.field(name.as_str(), "no wallet of the merchant accepts this value")

@@ -25,7 +25,7 @@ public final class LinkRequest {
   private final Map<String, String> tags = new HashMap<>();
   private String returnUrl;
 
-  /** The ID has at most 30 characters, and the expiry is at most 24 hours ahead. */
+  /** The ID has at most 30 characters, and the expiry is at most 90 days ahead. */
   public LinkRequest(
       String mchId, String id, long amount, String currency, String subject, Instant timeExpire) {
     this.mchId = mchId;

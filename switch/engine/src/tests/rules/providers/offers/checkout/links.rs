@@ -10,6 +10,7 @@ use switch_contract::testing::content;
 const FOREVER: Checkout = Checkout { time_ms: Checkout::FOREVER, ..SHOP };
 const TEA: &[(&str, &str)] = &[("subject", "Tea")];
 const CONFLICT: Code = Code::IdempotencyConflict;
+const DAY_US: u64 = 86_400 * SECOND;
 
 /// Requests a link that expires in ten minutes.
 fn send_link(world: &mut World, id: &str, minor: i64, tags: &[(&str, &str)]) -> u64 {
@@ -24,6 +25,17 @@ fn create(world: &mut World, id: &str, minor: i64, tags: &[(&str, &str)]) -> Rep
     let request = send_link(world, id, minor, tags);
     world.run_until_idle();
     world.take_reply(request).expect("a response")
+}
+
+/// Creates a link that expires in so many days.
+fn create_for_days(world: &mut World, id: &str, days: u64) -> Code {
+    let content = &content("", "", TEA);
+    let mut link = PayInput { flags: PayFlags::MARKER, content, ..world.pay_input(id, 100) };
+    (link.origin.waiter.kind, link.origin.checkout) = (kind::LINK, Some(SHOP));
+    link.time_expire_ms = (world.now.wall_us + days * DAY_US) / 1000;
+    world.feed(Input::Pay(link));
+    world.run_until_idle();
+    world.take_reply(link.origin.waiter.correlation).expect("a response").code()
 }
 
 fn terms(body: ReplyBody) -> Option<LinkTerms> {
@@ -62,6 +74,35 @@ fn terms_hold_in_memory_after_a_failover_and_in_the_history() {
     let mut chunks = Vec::new();
     world.engine.checkpoint(&mut |chunk| chunks.push(chunk.to_vec()));
     assert_eq!(Engine::restore(world.config.clone(), chunks).unwrap().stats().markers, 1);
+}
+
+#[test]
+fn a_link_and_its_close_last_for_90_days() {
+    let mut world = shop();
+    assert_eq!(create_for_days(&mut world, "a", 91), Code::InvalidField);
+    assert_eq!(["a", "closed"].map(|id| create_for_days(&mut world, id, 90)), [Code::Ok; 2]);
+    send_as(&mut world, kind::CLOSE, "closed*1", FOREVER);
+    world.evict();
+    world.jump(world.now.mono_us + 89 * DAY_US);
+    assert_eq!(read(&mut world, "a").unwrap().validity, LinkValidity::Valid);
+    show(&mut world, "a*1", 100, LINK).unwrap();
+    assert!(start(&mut world, "closed*1", 100, Some(LINK)).is_err());
+    world.jump(world.now.mono_us + DAY_US);
+    assert_eq!(read(&mut world, "a").unwrap().validity, LinkValidity::Expired);
+    world.assert_follower_agrees();
+}
+
+#[test]
+fn a_restore_voids_a_link_for_the_rest_of_its_90_days() {
+    let mut world = shop();
+    world.jump(RESTORABLE);
+    assert_eq!(create_for_days(&mut world, "a", 90), Code::Ok);
+    world.advance(SECOND);
+    world.restore_with_hold(world.log.len());
+    name_wallets(&mut world);
+    world.command(AdminCommand::ResumeRestore).unwrap();
+    world.jump(world.now.mono_us + 89 * DAY_US);
+    assert_eq!(read(&mut world, "a").unwrap().validity, LinkValidity::Restored);
 }
 
 #[test]
