@@ -32,6 +32,7 @@ fn adapter() -> WechatPay {
         store: "001".into(),
         subject: "Order {out_trade_no}".into(),
         callbacks: String::new(),
+        access: String::new(),
     };
     WechatPay::new(&BARCODE, shop, vec![account.expect("32 bytes")])
 }

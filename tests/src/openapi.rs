@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use crate::http::Response;
 
-const API_PREFIXES: [&str; 11] = [
+const API_PREFIXES: [&str; 12] = [
+    "/v1/agreements/",
     "/v1/payments/",
     "/v1/codes/",
     "/v1/stores/",

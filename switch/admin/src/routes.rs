@@ -41,8 +41,8 @@ fn auth(table: RouteTable) -> RouteTable {
 fn merchants(table: RouteTable) -> RouteTable {
     use crate::merchants::accounts::{self, alipay, proposals, receivers};
     use crate::merchants::{
-        codes, keys, links, names, onboarding, portal_link, registry, risk, shops, stores, tokens,
-        webhooks,
+        agreements, codes, keys, links, names, onboarding, portal_link, registry, risk, shops,
+        stores, tokens, webhooks,
     };
     table
         .get("/v1/merchant", Read, registry::show)
@@ -99,6 +99,8 @@ fn merchants(table: RouteTable) -> RouteTable {
         .post("/v1/merchant/portal-link/reset", Merchants, portal_link::reset)
         .post("/v1/merchant/portal-link/remove", Merchants, portal_link::remove)
         .post("/v1/shops/{mch_id}", Gateways, shops::execute)
+        .get("/v1/merchant/agreement", Read, agreements::staff::show)
+        .post("/v1/merchant/agreement/cancel", Decide, agreements::staff::cancel)
         .post("/v1/merchant/link/create", Merchants, links::create)
         .get("/v1/risk", Read, risk::findings)
         .get("/v1/risk/rules", Read, risk::rules)

@@ -2,15 +2,20 @@
 
 use crate::agreement::Inquiry;
 use crate::alipay::{self, sellers};
+use crate::signing::Signing;
 use crate::wechatpay::oauth::{self, ServiceAccount};
 use crate::wechatpay::receivers::{self, Encrypt, ReceiverChange};
 use crate::{Adapter, HostTime, HttpMessage, HttpRequest};
+
+const NOT_SENT: &str = "an offer is not sent to the provider";
 
 /// A request about an account. It holds secrets or a person's name, so it cannot be printed.
 #[derive(Clone)]
 pub enum AccountCall {
     /// The next request about a payer's agreement. It returns the verified content.
     Agreement(Inquiry),
+    /// Signs an offer, and sends nothing. It returns the result of [`Signing::sign`].
+    Offer(Signing),
     /// Has Alipay confirm that an `app_auth_token` belongs to the account's seller.
     VerifyToken(String),
     /// Exchanges an `app_auth_code` for a token, which must then be verified.
@@ -34,6 +39,7 @@ impl AccountCall {
     pub fn is_served_by(&self, adapter: &dyn Adapter, account: &str) -> bool {
         match self {
             Self::Agreement(it) => it.is_served_by(adapter, account),
+            Self::Offer(it) => it.is_served_by(adapter, account),
             Self::VerifyToken(_) | Self::ExchangeCode(_) => {
                 sellers::is_service_provider(adapter, account)
             }
@@ -58,7 +64,10 @@ impl AccountCall {
         encrypt: Encrypt,
     ) -> Result<HttpRequest, String> {
         match self {
-            Self::Agreement(it) => it.request(adapter, account, now).map_err(|why| why.to_string()),
+            Self::Agreement(it) => {
+                it.request(adapter, account, now, nonce).map_err(|why| why.to_string())
+            }
+            Self::Offer(_) => Err(NOT_SENT.into()),
             Self::VerifyToken(token) => sellers::verification(adapter, account, token, now),
             Self::ExchangeCode(code) => sellers::exchange(adapter, account, code, now),
             Self::Receiver(change) => change.request(adapter, account, now, nonce, encrypt),
@@ -86,7 +95,8 @@ impl AccountCall {
         now: HostTime,
     ) -> Result<String, String> {
         match self {
-            Self::Agreement(it) => return it.verify(adapter, account, response),
+            Self::Agreement(it) => return it.verify(adapter, account, response, now),
+            Self::Offer(_) => return Err(NOT_SENT.into()),
             Self::ExchangeCode(_) => return sellers::exchanged_token(response),
             Self::SignIn { .. } => return Ok(oauth::openid(response.body)?.unwrap_or_default()),
             Self::VerifyToken(_) => sellers::confirm(adapter, account, response)?,

@@ -40,11 +40,30 @@ pub struct Agreement {
     pub(crate) agreement_no: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_date: Option<String>,
+    /// The account at which an agreement without a payment was queried.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account: Option<String>,
+    /// The ID by which the wallet knows such an agreement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
+    /// The [offer](crate::signing) with which the payer can sign it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub offer: Option<serde_json::Value>,
 }
 
 impl Agreement {
     pub(crate) fn in_state(state: State) -> Self {
         Self { state, ..Self::default() }
+    }
+
+    /// Whether the payer can still sign it.
+    pub fn may_be_signed(&self) -> bool {
+        matches!(self.state, State::Absent | State::Inactive)
+    }
+
+    /// Removes the number with which it can be charged.
+    pub fn hide_number(&mut self) {
+        self.agreement_no = None;
     }
 
     /// Combines the attempts' results, given oldest first. The payer may still sign with the newest
@@ -62,8 +81,8 @@ pub enum Failure {
     Unavailable(String),
     /// The account or the request must change first.
     Rejected(String),
-    /// The payment has this other scene, so the provider would find nothing.
-    OtherScene(String),
+    /// The request has this fault, as `FIELD: REASON`.
+    Invalid(String),
 }
 
 /// The requests about one attempt's agreement.
@@ -88,10 +107,11 @@ impl Inquiry {
         adapter: &dyn Adapter,
         account: &str,
         now: HostTime,
+        nonce: &[u8; 16],
     ) -> Result<HttpRequest, Unsent> {
         match self {
             Self::Alipay(it) => it.request(adapter, account, now),
-            Self::WechatPay(it) => it.request(adapter, account),
+            Self::WechatPay(it) => it.request(adapter, account, now, nonce),
         }
     }
 
@@ -101,10 +121,11 @@ impl Inquiry {
         adapter: &dyn Adapter,
         account: &str,
         response: &HttpMessage<'_>,
+        now: HostTime,
     ) -> Result<String, String> {
         match self {
             Self::Alipay(it) => it.verify(adapter, account, response),
-            Self::WechatPay(it) => it.verify(adapter, account, response),
+            Self::WechatPay(it) => it.verify(adapter, account, response, now),
         }
     }
 

@@ -51,6 +51,13 @@ pub(super) fn is_ambiguous(name: &str, value: &str, decisive: &[&str]) -> bool {
     name.contains(['&', '=']) || hidden.any(|(name, _)| decisive.contains(&name))
 }
 
+/// Encodes a text as one value of a form.
+pub(super) fn escaped(text: &str) -> String {
+    let mut value = String::new();
+    escape(text, &mut value);
+    value
+}
+
 fn escape(text: &str, out: &mut String) {
     for byte in text.bytes() {
         match byte {

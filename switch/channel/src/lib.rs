@@ -23,6 +23,7 @@ mod keys_file;
 mod message;
 pub mod redact;
 pub mod setup;
+pub mod signing;
 pub mod stored;
 pub mod text_file;
 pub mod unionpay;

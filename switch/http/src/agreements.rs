@@ -1,92 +1,149 @@
-//! The routes that query and cancel an agreement: a payer's consent to recurring charges.
+//! The routes about an agreement: a payer's consent to recurring charges. One family names the
+//! agreement by its payment, and the other offers it without a payment.
 //!
 //! Callers are authenticated as for reports. The merchant's shard leader calls the provider.
 
+pub(super) mod openapi;
+
 use crate::api_server::ApiServer;
 use crate::books::{Buffered, MerchantCall};
-use crate::json::object_schema;
-use crate::openapi::content;
+use crate::fields::{FreeText, Named, Signable, Tags, WireEnum};
+use crate::json::request;
 use crate::problem::Problem;
 use crate::routes::{Nothing, read};
-use crate::shops::openapi::field;
 use axum::Router;
 use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::routing::{get, post};
 use protocol::code::Code;
+use protocol::money::Amount;
 use protocol::text;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
 const AGREEMENT: &str = "/v1/payments/{mch_id}/{out_trade_no}/agreement";
 const CANCEL: &str = "/v1/payments/{mch_id}/{out_trade_no}/agreement/cancel";
+const REMIND: &str = "/v1/payments/{mch_id}/{out_trade_no}/agreement/notice";
+const SIGNING: &str = "/v1/agreements/{mch_id}/{signing_id}";
+const SIGNING_CANCEL: &str = "/v1/agreements/{mch_id}/{signing_id}/cancel";
+const SIGNING_REMIND: &str = "/v1/agreements/{mch_id}/{signing_id}/notice";
+
+request! {
+    /// Asks a payer to sign an agreement without paying.
+    struct SigningRequest {
+        /// Where the payer signs.
+        offer: Named<Form>,
+        /// One wallet's tags `to.wechatpay.sign_*` or `to.alipay.sign_*`, without & and =.
+        tags: Tags,
+        /// WeChat Pay: the application in which the payer signs, unless it is the usual one.
+        appid: Option<Signable<32>>,
+        /// WeChat Pay: lets a payer sign one plan several times, once for each value.
+        outerid: Option<FreeText<32>>,
+    }
+}
+
+request! {
+    /// The advance notice of a renewal at WeChat Pay.
+    struct ReminderRequest {
+        /// The most that the renewal will charge, in fen.
+        amount: Amount,
+    }
+}
+
+/// Where the payer signs.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Form {
+    Page,
+    MiniProgram,
+}
+
+impl WireEnum for Form {
+    const ALL: &'static [Self] = &[Self::Page, Self::MiniProgram];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Page => "page",
+            Self::MiniProgram => "miniprogram",
+        }
+    }
+}
+
+/// The requests that share a limit on concurrency. A billing run must not keep payers from signing,
+/// and neither must keep them from cancelling.
+#[derive(Clone, Copy)]
+pub(super) enum Lane {
+    Queries,
+    Cancellations,
+    Reminders,
+}
 
 pub(super) fn routes() -> Router<Arc<ApiServer>> {
-    let query = async |call: MerchantCall| relay(call, false).await;
-    Router::new().route(AGREEMENT, get(query)).route(CANCEL, post(cancel))
+    Router::new()
+        .route(AGREEMENT, get(query))
+        .route(CANCEL, post(cancel))
+        .route(REMIND, post(remind))
+        .route(SIGNING, get(query).put(offer))
+        .route(SIGNING_CANCEL, post(cancel))
+        .route(SIGNING_REMIND, post(remind))
+}
+
+async fn offer(call: MerchantCall, headers: HeaderMap, body: Body) -> Result<Buffered, Problem> {
+    let request: SigningRequest = read(&headers, body).await?;
+    let terms = json!({
+        "miniprogram": request.offer.0 == Form::MiniProgram,
+        "tags": Value::from_iter(request.tags.wire().texts()),
+        "appid": request.appid.map(|it| it.0),
+        "outerid": request.outerid.map(|it| text::decode(it.0.as_bytes()).into_owned()),
+    });
+    let id = String::from_utf8_lossy(call.params.raw("signing_id")).into_owned();
+    let fields = json!({ "signing_id": id, "offer": terms });
+    call.for_agreement(Lane::Queries)?.command("agreement", fields).await
+}
+
+async fn query(call: MerchantCall) -> Result<Buffered, Problem> {
+    relay(call, Lane::Queries, json!({ "cancel": false })).await
 }
 
 async fn cancel(call: MerchantCall, headers: HeaderMap, body: Body) -> Result<Buffered, Problem> {
     let Nothing {} = read(&headers, body).await?;
-    relay(call, true).await
+    relay(call, Lane::Cancellations, json!({ "cancel": true })).await
 }
 
-async fn relay(mut call: MerchantCall, cancel: bool) -> Result<Buffered, Problem> {
-    let (id, query) = (call.params.out_trade_no()?, std::mem::take(&mut call.query));
-    let Some(scene) = query.strip_prefix("sign_scene=").filter(|it| !it.contains('&')) else {
+async fn remind(call: MerchantCall, headers: HeaderMap, body: Body) -> Result<Buffered, Problem> {
+    let ReminderRequest { amount } = read(&headers, body).await?;
+    relay(call, Lane::Reminders, json!({ "reminder": amount.minor() })).await
+}
+
+/// Adds the agreement's names to a command, and sends it. Leaders of an earlier release reject
+/// unknown fields, so it has none that it does not need.
+async fn relay(mut call: MerchantCall, lane: Lane, mut fields: Value) -> Result<Buffered, Problem> {
+    let query = std::mem::take(&mut call.query);
+    let signing_id = String::from_utf8_lossy(call.params.raw("signing_id")).into_owned();
+    if signing_id.is_empty() {
+        let id = call.params.out_trade_no()?;
         let why = "is required, as the only query parameter; send the payment's tag \
                    `to.wechatpay.sign_plan` or `to.alipay.sign_scene`";
-        return Err(Problem::of(Code::InvalidField).field("sign_scene", why));
-    };
-    // Query the payment first, because a query passes the leader's read barrier (so it sees no
-    // stale state), and finds a payment that a restore has lost.
-    call.payment_finished(id).await?;
-    let scene = text::decode(scene.as_bytes());
-    let fields = json!({ "out_trade_no": id.as_str(), "sign_scene": scene, "cancel": cancel });
-    call.for_agreement(cancel)?.command("agreement", fields).await
+        copy_parameters(&query, &["sign_scene"], why, &mut fields)?;
+        // Query the payment first, because a query passes the leader's read barrier (so it sees no
+        // stale state), and finds a payment that a restore has lost.
+        call.payment_finished(id).await?;
+        fields["out_trade_no"] = id.as_str().into();
+    } else {
+        // At another account, a cancellation would find nothing and leave the agreement in force.
+        let why =
+            "the query must have exactly `sign_scene` and `account`, as the PUT returned them";
+        copy_parameters(&query, &["sign_scene", "account"], why, &mut fields)?;
+        fields["signing_id"] = signing_id.into();
+    }
+    call.for_agreement(lane)?.command("agreement", fields).await
 }
 
-/// Returns each OpenAPI operation with its path and method, without the error responses.
-pub(super) fn operations() -> [(&'static str, &'static str, Value); 2] {
-    let query = "Ask the wallet for the agreement that a payment has signed.";
-    let cancel = "End a payment's agreement. It is safe to retry, and refunds nothing. \
-        Unless the state is `ENDED`, cancel again later.";
-    let all =
-        [(AGREEMENT, "get", "queryAgreement", query), (CANCEL, "post", "cancelAgreement", cancel)];
-    all.map(|(path, method, id, summary)| {
-        let mut response = content("application/json", "Agreement");
-        response["description"] = "The agreement.".into();
-        let operation = json!({
-            "operationId": id, "summary": summary, "responses": { "200": response },
-            "security": [{ "token": [] }, { "certificate": [] }],
-            "parameters": [{
-                "name": "sign_scene", "in": "query", "required": true,
-                "schema": { "type": "string", "maxLength": 64 },
-                "description": "The payment's tag `to.alipay.sign_scene` or `to.wechatpay.sign_plan`.",
-            }],
-        });
-        (path, method, operation)
-    })
-}
-
-pub(super) fn schema() -> Value {
-    let state = "`ABSENT` is never final: not signed yet, ended, or of another scene.";
-    let agreement_no = "The `payer_token` of later charges; only if the payment is `PAID`.";
-    let fields = vec![
-        field::<String>("mch_id", "The merchant ID."),
-        field::<String>("out_trade_no", "The order ID."),
-        field::<String>("state", state),
-        field::<Option<String>>(
-            "wallet",
-            "`alipay` or `wechatpay`: the tag `wallets` of later charges.",
-        ),
-        field::<Option<String>>("agreement_no", agreement_no),
-        field::<Option<String>>(
-            "next_date",
-            "The next charge's date in Beijing, YYYY-MM-DD; Alipay only.",
-        ),
-    ];
-    let mut schema = object_schema("A payer's consent to recurring charges.", fields);
-    schema["properties"]["state"]["enum"] = json!(["ACTIVE", "INACTIVE", "ENDED", "ABSENT"]);
-    schema
+/// Copies the parameters of a query that must have exactly these names.
+fn copy_parameters(query: &str, names: &[&str], why: &str, to: &mut Value) -> Result<(), Problem> {
+    let invalid = |name: &str| Problem::of(Code::InvalidField).field(name, why);
+    for &name in names {
+        let value = query.split('&').find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
+        to[name] = text::decode(value.ok_or_else(|| invalid(name))?.as_bytes()).into_owned().into();
+    }
+    if query.split('&').count() == names.len() { Ok(()) } else { Err(invalid(names[0])) }
 }

@@ -26,7 +26,7 @@ const TAGS: [(&str, &str); 9] = [
     ("Payments", "Create, query and cancel payments."),
     ("Refunds", "Refund all or part of a payment."),
     ("Shares", "Split a payment among receivers."),
-    ("Agreements", "Query and cancel agreements to recurring charges."),
+    ("Agreements", "Offer, query and cancel agreements to recurring charges."),
     ("Links", "Let the payer pay on a hosted page."),
     ("Shops", "Manage collection codes and stores."),
     ("Reports", "Get lists, totals, exports and receipts."),
@@ -75,7 +75,7 @@ fn paths() -> BTreeMap<&'static str, Map<String, Value>> {
     }
     let reports = books::openapi::operations().map(|(path, get)| ("Reports", (path, "get", get)));
     let shops = shops::openapi::operations().map(|operation| ("Shops", operation));
-    let agreements = agreements::operations().map(|operation| ("Agreements", operation));
+    let agreements = agreements::openapi::operations().map(|operation| ("Agreements", operation));
     let others = shops.into_iter().chain(agreements).chain([("Portal", portal::api::operation())]);
     for (tag, (path, method, operation)) in reports.into_iter().chain(others) {
         let operation = add_common(operation, tag);
@@ -305,7 +305,6 @@ fn schemas() -> Value {
         "Refund": Refund::schema(),
         "ShareRequest": request(share_request),
         "Share": share,
-        "Agreement": agreements::schema(),
         "Message": Message::schema(),
         "Problem": problem,
     });
@@ -315,6 +314,9 @@ fn schemas() -> Value {
     for (name, schema) in
         shops::openapi::schemas(request).into_iter().chain(portal::api::schemas(request))
     {
+        schemas[name] = schema;
+    }
+    for (name, schema) in agreements::openapi::schemas(request) {
         schemas[name] = schema;
     }
     refer_to_payment(&mut schemas);

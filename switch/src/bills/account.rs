@@ -368,8 +368,8 @@ mod tests {
         let platform = vec![PlatformKey::public("PUB_KEY_ID_1".into(), PUBLIC).unwrap()];
         let key = SigningKey::from_pem(KEY).unwrap();
         let keys = wechatpay::Account::new(ACCOUNT.into(), "1".into(), key, &[b'k'; 32], platform);
-        let (appid, store, subject, callbacks) = Default::default();
-        let shop = Shop { appid, store, subject, callbacks };
+        let (appid, store, subject, callbacks, access) = Default::default();
+        let shop = Shop { appid, store, subject, callbacks, access };
         let adapter: Arc<dyn Adapter> =
             Arc::new(WechatPay::new(&wechatpay::BARCODE, shop, vec![keys.unwrap()]));
         let mut accounts = Accounts::default();

@@ -1,6 +1,7 @@
 //! `payswitch admin`: operators' queries and commands, as tables or JSON.
 
 mod account;
+mod agreement;
 mod certificate;
 mod console;
 mod decide;
@@ -164,6 +165,9 @@ enum AdminCommand {
     /// Close, capture, void or finish a payment for its merchant, or resend its event.
     #[command(subcommand)]
     Payment(payment::PaymentCommand),
+    /// Query or cancel a payer's agreement to recurring charges, at its wallet.
+    #[command(subcommand)]
+    Agreement(agreement::AgreementCommand),
     /// After a restore: resume payments, then import what the providers have moved.
     #[command(subcommand)]
     Restore(restore::RestoreCommand),
@@ -319,6 +323,7 @@ pub(super) fn run(out: &mut impl Write, config: &Path, args: AdminArgs) -> Resul
         AdminCommand::Switch(args) => switch::run(&mut screen, &client, args),
         AdminCommand::Level(LevelCommand::Raise) => level::raise(&mut screen, &client),
         AdminCommand::Payment(command) => payment::run(&mut screen, &client, command),
+        AdminCommand::Agreement(command) => agreement::run(&mut screen, &client, command),
         AdminCommand::Refund(args) => refund::run(&mut screen, &client, args),
         AdminCommand::Restore(command) => restore::run(&mut screen, &client, command),
         AdminCommand::Returned(args) => returned::run(&mut screen, &client, args),

@@ -29,8 +29,8 @@ macro_rules! files {
 const FILES: &[File] = files! {
     shared: api csv names page parts words zh;
     auth: changes login passkey staff tabs;
-    merchants: accounts codes key_form keys links merchant merchants onboarding portal_link risk
-        stores tokens trial webhook;
+    merchants: accounts agreements codes key_form keys links merchant merchants onboarding
+        portal_link risk stores tokens trial webhook;
     payments: actions clues decide evidence export payment payments places receipt refund
         refunded returned search timeline;
     finance: bill bills books month reconcile statement sums totals upload;

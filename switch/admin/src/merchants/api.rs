@@ -1,6 +1,7 @@
 //! The request and response bodies for managing merchants.
 
 mod accounts;
+mod agreements;
 mod codes;
 mod keys;
 mod links;
@@ -14,6 +15,7 @@ mod stores;
 mod webhooks;
 
 pub use accounts::*;
+pub use agreements::*;
 pub use codes::*;
 pub use keys::*;
 pub use links::*;
@@ -22,6 +24,6 @@ pub use onboarding::*;
 pub use portal_link::*;
 pub use providers::*;
 pub use risk::*;
-pub use shops::{AgreementCommand, RefundCommand, RefundOutcome, RefundableAmounts, ShopCommand};
+pub use shops::{RefundCommand, RefundOutcome, RefundableAmounts, ShopCommand};
 pub use stores::*;
 pub use webhooks::*;

@@ -84,7 +84,7 @@ pub trait MerchantControl {
     /// Sends a request about an account to its provider.
     fn call_account(&self, account: &str, call: AccountCall) -> PendingReply<String>;
 
-    /// Queries or ends, at the provider, the agreement that a payment has signed.
+    /// Executes a request about a payer's agreement at its wallet.
     fn agreement(&self, request: AgreementRequest) -> PendingReply<AgreementResult>;
 
     /// The channels' links to the wallets, once they have started.

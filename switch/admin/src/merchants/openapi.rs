@@ -47,6 +47,12 @@ pub(crate) fn merchants() -> Vec<Operation> {
             "Remove a portal link",
         ),
         post::<ShopCommand, ShopResponse>("/v1/shops/{mch_id}", "Relay a merchant's command"),
+        get::<AgreementView>("/v1/merchant/agreement", "Query an agreement at its wallet")
+            .query("mch sign_scene out_trade_no? signing_id? account?"),
+        post::<StaffAgreementRequest, AgreementView>(
+            "/v1/merchant/agreement/cancel",
+            "Cancel an agreement",
+        ),
         get::<Vec<CollectionCode>>("/v1/merchant/codes", "List collection codes").query("mch"),
         get::<Poster>("/v1/merchant/code/poster", "Get a collection code for printing")
             .query("mch id"),

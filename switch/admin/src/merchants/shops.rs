@@ -76,14 +76,9 @@ impl RateLimiter {
         self.update(mch_id, now, [Some(&SHORT_TERM), (!revokes).then_some(&LONG_TERM)])
     }
 
-    /// Polling must not use up the allowance for cancellations.
-    pub(super) fn take_agreement(
-        &self,
-        mch_id: MchId,
-        cancels: bool,
-        now: Instant,
-    ) -> Result<(), ApiError> {
-        self.update(mch_id, now, [!cancels, cancels].map(|it| it.then_some(&AGREEMENTS)))
+    /// Counts a request about an agreement.
+    pub(super) fn take_agreement(&self, mch_id: MchId, now: Instant) -> Result<(), ApiError> {
+        self.update(mch_id, now, [Some(&AGREEMENTS), None])
     }
 
     fn update(&self, mch_id: MchId, now: Instant, by: [Option<&Rate>; 2]) -> Result<(), ApiError> {

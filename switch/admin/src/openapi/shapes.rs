@@ -47,8 +47,17 @@ impl JsonSchema for ShopResponse {
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let schemas = &super::payment_api()["components"]["schemas"];
-        let names =
-            ["Code", "Codes", "Poster", "Revoked", "Store", "Stores", "Agreement", "Merchant"];
+        let names = [
+            "Code",
+            "Codes",
+            "Poster",
+            "Revoked",
+            "Store",
+            "Stores",
+            "Agreement",
+            "Signing",
+            "Merchant",
+        ];
         let mut variants = Vec::from(names.map(|name| schemas[name].clone()));
         variants.push(json!(crate::api::RefundableAmounts::json_schema(generator)));
         variants.push(json!(crate::api::RefundOutcome::json_schema(generator)));

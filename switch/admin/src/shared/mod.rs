@@ -18,7 +18,7 @@ use crate::control::Control;
 use crate::finance::books::Books;
 use crate::finance::statement::ChannelKinds;
 use crate::merchants::accounts::{self, auth_codes, receivers};
-use crate::merchants::shops;
+use crate::merchants::{agreements, shops};
 use crate::payments::decisions::Proposals;
 use crate::payments::external_refunds::ExternalRefundApprovals;
 use crate::secret::Kek;
@@ -51,7 +51,7 @@ pub(crate) struct Context {
     pub(crate) checkout_url: Option<crate::config::checkout::CheckoutUrl>,
     pub(crate) checkout_appid: Option<String>,
     pub(crate) shop_rates: shops::RateLimiter,
-    pub(crate) agreement_rates: shops::RateLimiter,
+    pub(crate) agreement_rates: agreements::Rates,
     pub(crate) link_key: Option<std::path::PathBuf>,
     pub(crate) proposals: Mutex<Proposals>,
     pub(crate) policy_approvals: accounts::PolicyApprovals,

@@ -1,8 +1,9 @@
-//! Queries or ends the agreement (a consent to recurring charges) signed with a payment attempt.
+//! Queries or ends an agreement: a consent to recurring charges.
 //!
 //! Both begin with a query, because ending an agreement needs Alipay's `agreement_no`. If Alipay
-//! demands the payer's ID, as its older documents do, the trade supplies it. An `agreement_no` is
-//! enough to charge the payer, so nothing here can be printed, and errors quote only codes.
+//! demands the payer's ID, as its older documents do, a payment's trade supplies it. An
+//! `agreement_no` is enough to charge the payer, so nothing here can be printed, and errors quote
+//! only codes.
 
 use super::envelope::Envelope;
 use super::sellers::TOKEN;
@@ -33,6 +34,8 @@ pub struct Inquiry {
     pub token: String,
     /// Whether this attempt has paid its payment. Only then is the `agreement_no` reported.
     pub is_paid: bool,
+    /// Whether the agreement is signed without a payment, so that its number is always reported.
+    pub is_standalone: bool,
     cancels: bool,
     step: Step,
 }
@@ -41,7 +44,15 @@ impl Inquiry {
     /// Begins a query, or a cancellation.
     pub fn new(charge_no: ChannelNo, scene: &str, cancels: bool) -> Self {
         let (scene, token) = (scene.to_owned(), String::new());
-        Self { charge_no, scene, token, is_paid: false, cancels, step: Step::Query }
+        Self {
+            charge_no,
+            scene,
+            token,
+            is_paid: false,
+            is_standalone: false,
+            cancels,
+            step: Step::Query,
+        }
     }
 
     pub(crate) fn is_served_by(&self, adapter: &dyn Adapter, account: &str) -> bool {
@@ -136,7 +147,7 @@ impl Inquiry {
         }
         let next = text("next_deduct_time").and_then(|it| it.get(..10)?.parse::<Day>().ok());
         let next_date = next.map(|it| it.to_string());
-        let agreement_no = self.is_paid.then_some(number);
+        let agreement_no = (self.is_paid || self.is_standalone).then_some(number);
         Ok(Some(Agreement { agreement_no, next_date, ..Agreement::in_state(state) }))
     }
 
@@ -146,7 +157,8 @@ impl Inquiry {
         sub_code: &str,
     ) -> Result<Option<Agreement>, Failure> {
         let state = match (&self.step, sub_code) {
-            (Step::Query, "INVALID_PARAMETER") => {
+            // Without a payment, the missing trade would be mistaken for a missing agreement.
+            (Step::Query, "INVALID_PARAMETER") if !self.is_standalone => {
                 self.step = Step::FindPayer;
                 return Ok(None);
             }

@@ -19,6 +19,7 @@ mod response;
 pub mod sellers;
 mod serial;
 mod sharing;
+pub(crate) mod signing;
 pub mod terms;
 #[cfg(test)]
 mod tests;

@@ -362,7 +362,7 @@ pub(super) fn probe(account: &Account, now: HostTime) -> Result<HttpRequest, Uns
 }
 
 /// The gateway reads a body as GBK unless the query names its encoding.
-const CHARSET: &str = "charset=utf-8";
+pub(super) const CHARSET: &str = "charset=utf-8";
 
 pub(super) fn post(form: String) -> HttpRequest {
     let headers = vec![

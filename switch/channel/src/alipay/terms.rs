@@ -1,4 +1,4 @@
-//! The terms of an agreement that the payer signs with a payment, as its tags give them.
+//! The terms of an agreement, as the tags of its payment or offer give them.
 
 use super::{Shop, yuan};
 use books::Day;
@@ -47,10 +47,10 @@ pub(super) fn key(charge_no: &ChannelNo, scene: &str) -> Value {
 }
 
 pub(super) struct Terms<'a> {
-    scene: &'a str,
+    pub(super) scene: &'a str,
     unit: &'static str,
     count: i64,
-    first_date: &'a str,
+    pub(super) first_date: &'a str,
     max_amount: Amount,
 }
 
@@ -60,14 +60,18 @@ impl<'a> Terms<'a> {
         if !payer.tags.pairs().any(|(name, _)| name.starts_with(b"to.alipay.sign_")) {
             return Ok(None);
         }
-        let tag = |name| payer.encoded_tag(name).and_then(|it| str::from_utf8(it).ok());
+        Self::read(|name| str::from_utf8(payer.encoded_tag(name)?).ok()).map(Some)
+    }
+
+    /// As [`Self::of`], given a function that finds a tag.
+    pub(super) fn read(tag: impl Fn(&str) -> Option<&'a str>) -> Result<Self, &'static str> {
         let scene = tag(SCENE).filter(|it| is_scene(it)).ok_or(SCENE)?;
         let (unit, count) = tag(PERIOD).and_then(period).ok_or(PERIOD)?;
         let is_date = |it: &&str| it.parse::<Day>().is_ok();
         let recurs = |it: &&str| unit == "DAY" || it.get(8..) <= Some("28");
         let first_date = tag(FIRST_DATE).filter(is_date).filter(recurs).ok_or(FIRST_DATE)?;
         let max_amount = tag(MAX_AMOUNT).and_then(|it| Amount::new(number(it, FEN_MAX)?));
-        Ok(Some(Self { scene, unit, count, first_date, max_amount: max_amount.ok_or(MAX_AMOUNT)? }))
+        Ok(Self { scene, unit, count, first_date, max_amount: max_amount.ok_or(MAX_AMOUNT)? })
     }
 
     /// Returns the value of `agreement_sign_params`.

@@ -10,6 +10,7 @@ mod requests;
 mod responses;
 mod service_provider;
 mod shares;
+mod signing;
 
 use super::*;
 use crate::keys::{SigningKey, VerifyingKey};

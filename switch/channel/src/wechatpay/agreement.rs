@@ -1,4 +1,4 @@
-//! Queries or ends the contract that a payer has signed with a payment attempt.
+//! Queries or ends a payer's contract, or announces its next charge.
 //!
 //! No source says how WeChat Pay responds if the contract has already ended, so only a query
 //! confirms a cancellation. A `contract_id` is enough to charge the payer, so nothing here can be
@@ -6,12 +6,14 @@
 
 use super::WechatPay;
 use super::recurring::{has_contracts, without_ids};
+use super::reminder::{self, Reminder};
 use super::v2::Caller;
 use super::v2::response::Response;
 use crate::agreement::{Agreement, Failure, State};
 use crate::message::short_text;
-use crate::{Adapter, HttpMessage, HttpRequest, Unsent, Unverified};
+use crate::{Adapter, HostTime, HttpMessage, HttpRequest, Unsent, Unverified};
 use protocol::id::ChannelNo;
+use protocol::money::Amount;
 use serde_json::{Value, json};
 
 /// The `err_code` for an unknown contract. Its response has no signature.
@@ -28,6 +30,7 @@ enum Step {
     Cancel,
     /// Queries after a cancellation, whose `err_code` this is if it had one.
     Confirm(Option<String>),
+    Remind(Reminder),
 }
 
 /// The requests about one attempt's contract. Each step occurs at most once.
@@ -37,6 +40,10 @@ pub struct Inquiry {
     plan: String,
     /// Whether this attempt has paid its payment. Only then is the `contract_id` reported.
     pub is_paid: bool,
+    /// Whether the contract is signed without a payment, so that its ID is always reported.
+    pub is_standalone: bool,
+    /// The amount of an advance notice, which follows the query.
+    pub reminder: Option<Amount>,
     step: Step,
 }
 
@@ -44,7 +51,8 @@ impl Inquiry {
     /// Begins a query, or a cancellation.
     pub fn new(charge_no: ChannelNo, plan: &str, cancels: bool) -> Self {
         let step = if cancels { Step::Cancel } else { Step::Query };
-        Self { charge_no, plan: plan.to_owned(), is_paid: false, step }
+        let plan = plan.to_owned();
+        Self { charge_no, plan, is_paid: false, is_standalone: false, reminder: None, step }
     }
 
     /// Whether the adapter has the account's API v2 key, and signs with MD5.
@@ -60,7 +68,19 @@ impl Inquiry {
         &self,
         adapter: &dyn Adapter,
         account: &str,
+        now: HostTime,
+        nonce: &[u8; 16],
     ) -> Result<HttpRequest, Unsent> {
+        let Step::Remind(reminder) = &self.step else { return self.v2_request(adapter, account) };
+        reminder.request(
+            adapter.downcast::<WechatPay>().ok_or(Unsent::NoKeys)?,
+            account,
+            now,
+            nonce,
+        )
+    }
+
+    fn v2_request(&self, adapter: &dyn Adapter, account: &str) -> Result<HttpRequest, Unsent> {
         let caller = Self::caller(adapter, account).ok_or(Unsent::NoKeys)?;
         let (path, remark) = match (&self.step, caller.merchant.sub_mchid) {
             (Step::Cancel, _) => ("/papay/deletecontract", REMARK),
@@ -82,7 +102,11 @@ impl Inquiry {
         adapter: &dyn Adapter,
         account: &str,
         message: &HttpMessage<'_>,
+        now: HostTime,
     ) -> Result<String, String> {
+        if matches!(self.step, Step::Remind(_)) {
+            return reminder::verify(adapter, account, message, now);
+        }
         let Some(caller) = Self::caller(adapter, account) else { return Ok(String::new()) };
         let response = Response::of(message);
         let code =
@@ -96,7 +120,10 @@ impl Inquiry {
             // "Absent" is never final, so this is all that may be believed without a signature.
             (_, Some(UNKNOWN_CONTRACT)) | (Ok(()), Some(_)) => json!({ "code": code }),
             (Ok(()), None) if is_ours && response.get("result_code") == Some("SUCCESS") => {
-                json!({ "state": response.get("contract_state"), "id": response.get("contract_id") })
+                let [state, id, ended] =
+                    ["contract_state", "contract_id", "contract_terminated_time"]
+                        .map(|name| response.get(name));
+                json!({ "state": state, "id": id, "ended": ended })
             }
             // The body may be a proxy's error page. Returning `Err` would wrongly blame the keys.
             _ => return Ok(String::new()),
@@ -112,6 +139,10 @@ impl Inquiry {
                 self.step = Step::Confirm(code.map(str::to_owned));
                 return Ok(None);
             }
+            (Step::Remind(_), ..) => {
+                return reminder::confirm(&content)
+                    .map(|()| Some(Agreement::in_state(State::Active)));
+            }
             (_, Some(UNKNOWN_CONTRACT), _) => State::Absent,
             (_, Some(code), _) => return Err(failure(code)),
             (Step::Confirm(code), _, Some("0")) => {
@@ -120,22 +151,38 @@ impl Inquiry {
             }
             (_, _, Some("0")) if id.is_some() => State::Active,
             (_, _, Some("9")) => State::Inactive,
-            (_, _, Some("1")) => State::Ended,
+            (_, _, Some("1")) if content["ended"].is_string() => State::Ended,
+            // A signing that the payer has abandoned may have this state too, and is not final.
+            (_, _, Some("1")) => State::Absent,
             _ => {
                 let why = "WeChat Pay's response is unsigned or unreadable";
                 return Err(Failure::Unavailable(why.into()));
             }
         };
-        let is_shown = self.is_paid && state > State::Ended && matches!(self.step, Step::Query);
+        let is_shown = (self.is_paid || self.is_standalone)
+            && state > State::Ended
+            && matches!(self.step, Step::Query);
         let agreement_no = id.filter(|_| is_shown).map(str::to_owned);
-        Ok(Some(Agreement { agreement_no, ..Agreement::in_state(state) }))
+        self.finish(Agreement { agreement_no, ..Agreement::in_state(state) })
+    }
+
+    /// Returns the result of a query, unless a notice is still to be sent.
+    fn finish(&mut self, found: Agreement) -> Result<Option<Agreement>, Failure> {
+        let Some(amount) = self.reminder else { return Ok(Some(found)) };
+        // The ID becomes a part of a path.
+        let is_plain = |id: &String| id.bytes().all(|it| it.is_ascii_alphanumeric());
+        let id = found.agreement_no.filter(|id| found.state == State::Active && is_plain(id));
+        let why = "a notice needs an ACTIVE agreement that can be charged";
+        let contract_id = id.ok_or_else(|| Failure::Rejected(why.to_owned()))?;
+        self.step = Step::Remind(Reminder { contract_id, amount });
+        Ok(None)
     }
 }
 
 /// Builds the query of a contract that does not exist, if the adapter's product has contracts.
 pub fn probe(adapter: &dyn Adapter, account: &str) -> Option<HttpRequest> {
     Inquiry::new(ChannelNo::parse(b"PAYSWITCHPROBE").ok()?, "1", false)
-        .request(adapter, account)
+        .v2_request(adapter, account)
         .ok()
 }
 

@@ -180,7 +180,8 @@ impl Apps {
         self.select(shared, merchant, flow, payer.and_then(|it| it.encoded_tag("appid")))
     }
 
-    fn select<'a>(
+    /// As [`Self::choose`], given the appid that the caller wants.
+    pub(super) fn select<'a>(
         &'a self,
         shared: &'a str,
         merchant: Merchant<'a>,

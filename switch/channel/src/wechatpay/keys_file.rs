@@ -126,7 +126,8 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
             Err(error) => broken.push((entry.mchid, error)),
         }
     }
-    let shop = Shop { appid, store, subject, callbacks: file.callbacks.to_owned() };
+    let (callbacks, access) = (file.callbacks.to_owned(), file.access.to_owned());
+    let shop = Shop { appid, store, subject, callbacks, access };
     let adapter = Box::new(WechatPay { not_found, ..WechatPay::new(product, shop, accounts) });
     Ok(Loaded { adapter, broken, other_kind, certificates, digests })
 }

@@ -16,9 +16,11 @@ pub mod oauth;
 mod platform;
 pub mod receivers;
 pub mod recurring;
+mod reminder;
 mod request;
 mod response;
 mod sharing;
+pub(crate) mod signing;
 #[cfg(test)]
 mod tests;
 mod v2;
@@ -181,6 +183,8 @@ pub struct Shop {
     pub subject: String,
     /// The base URL for callbacks, without the operation ID. Barcode payments have no callbacks.
     pub callbacks: String,
+    /// WeChat Pay's base URL, with which the links to sign a contract begin.
+    pub access: String,
 }
 
 /// The keys of one merchant ID.

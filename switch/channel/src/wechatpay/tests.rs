@@ -9,6 +9,7 @@ mod recurring;
 mod requests;
 mod responses;
 mod shares;
+mod signing;
 mod v2;
 
 use super::request::{Unsigned, signed};
@@ -76,6 +77,7 @@ fn adapter(product: &'static Product) -> WechatPay {
         store: "0001".into(),
         subject: "Order {out_trade_no}".into(),
         callbacks: "https://pay.example.com/notice/wechat".into(),
+        access: "https://wechat.example.com".into(),
     };
     WechatPay::new(product, shop, vec![account(platform())])
 }

@@ -2,21 +2,28 @@
 //! provider knows whether the payer did.
 
 use super::view::AttemptView;
-use crate::Engine;
-use crate::routing::agreement::{ALIPAY, WECHAT_PAY};
+use crate::routing::agreement::{ALIPAY, NEEDS_ACCOUNT, WECHAT_PAY};
+use crate::{Engine, RejectKind, Rejection};
+use protocol::channel::{charge_number, order_digest};
 use protocol::code::OrderState;
-use protocol::id::{ChannelNo, MchId, OutTradeNo};
+use protocol::id::{ChannelNo, MchId, OutTradeNo, ShortText};
+use protocol::money::Currency;
 use std::sync::Arc;
 
-/// An attempt that may have signed an agreement.
+/// The position of the letter that tells the kinds of IDs at providers apart.
+const LETTER_AT: usize = 26;
+
+/// An attempt that may have signed an agreement, with a payment or without one.
 pub struct AgreementAttempt {
     /// The kind of provider.
     pub kind: &'static str,
     /// The account that the attempt used, which the merchant may have replaced since.
     pub account: Arc<str>,
+    /// Whether the merchant's recurring charges still go to that account.
+    pub is_current: bool,
     /// The Alipay token with which the merchant authorises requests for that account, encrypted.
     pub grant: Option<Arc<[u8]>>,
-    /// The charge ID that was sent to the provider.
+    /// The charge ID that was sent to the provider, or the code of an agreement without a payment.
     pub charge_no: ChannelNo,
     /// Whether this attempt made the payment PAID.
     pub is_paid: bool,
@@ -61,6 +68,7 @@ impl Engine {
             Some(AgreementAttempt {
                 kind,
                 account: Arc::clone(&it.account),
+                is_current: self.is_recurring_account(merchant, kind, &it.account),
                 grant: self.grant(merchant, &it.account),
                 charge_no: it.charge_no,
                 is_paid: order.state == OrderState::Paid && it.ordinal == newest,
@@ -68,5 +76,46 @@ impl Engine {
             })
         };
         Some(Ok(order.attempts.iter().filter_map(attempt).collect()))
+    }
+
+    /// Derives the attempt of an agreement that is signed without a payment, at `account` or else
+    /// at the current one. Its code includes the merchant ID, so a merchant finds only its own
+    /// agreements at any account.
+    ///
+    /// # Errors
+    /// The merchant is unknown, or has no account for recurring charges.
+    pub fn standalone_agreement(
+        &self,
+        (kind, scene): (&'static str, &str),
+        mch_id: &MchId,
+        id: &OutTradeNo,
+        account: Option<&str>,
+    ) -> Result<AgreementAttempt, Rejection> {
+        let merchant = self.state.merchants.find(mch_id).ok_or(RejectKind::NoMerchant)?;
+        let account = account.or_else(|| self.recurring_account(merchant, kind));
+        let account = account.ok_or_else(|| RejectKind::NoRoute.because(NEEDS_ACCOUNT))?;
+        // The letter keeps it apart from the agreement of a payment with the same ID.
+        let digest = self.namespace().mask(&order_digest(mch_id, id));
+        let mut code = charge_number(&digest, 1).as_bytes().to_vec();
+        code[LETTER_AT] = b'A';
+        Ok(AgreementAttempt {
+            kind,
+            account: account.into(),
+            is_current: self.is_recurring_account(merchant, kind, account),
+            grant: self.grant(merchant, account),
+            charge_no: ChannelNo::parse(&code).map_err(|_| RejectKind::Internal)?,
+            is_paid: false,
+            scene: scene.to_owned(),
+        })
+    }
+
+    fn recurring_account(&self, merchant: u32, kind: &str) -> Option<&str> {
+        self.agreement_account(ShortText::new(kind.as_bytes())?, merchant, Currency::new(*b"CNY")?)
+    }
+
+    /// The third part of an account is an appid, on which its agreements do not depend.
+    fn is_recurring_account(&self, merchant: u32, kind: &str, account: &str) -> bool {
+        let current = self.recurring_account(merchant, kind);
+        current.is_some_and(|it| it.split('/').take(2).eq(account.split('/').take(2)))
     }
 }

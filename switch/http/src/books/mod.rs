@@ -8,6 +8,7 @@ pub(super) mod openapi;
 mod sites;
 mod store;
 
+use super::agreements::Lane;
 use super::api_server::ApiServer;
 use super::caller::bearer;
 use super::checkout::limits::Rate;
@@ -74,8 +75,8 @@ pub(super) struct Books {
     reports: Limiter,
     /// By token, because a stranger must not use up a merchant's exemptions.
     exemptions: Rate,
-    /// The limits for querying agreements and for cancelling them.
-    agreements: [Limiter; 2],
+    /// The limits for requests about agreements, by [`Lane`].
+    agreements: [Limiter; 3],
     /// The cached response with the receipt keys, and when it arrived.
     keys: tokio::sync::Mutex<Option<(Instant, Result<Buffered, Problem>)>>,
 }
@@ -83,7 +84,7 @@ pub(super) struct Books {
 impl Books {
     pub(super) fn new(config: &HttpConfig, tls: Arc<ClientConfig>, forced_out: ForcedOut) -> Self {
         let reports = Limiter::new(IN_FLIGHT_MAX, PER_MERCHANT_MAX);
-        let agreements = [(); 2].map(|()| Limiter::new(IN_FLIGHT_MAX / 2, PER_MERCHANT_MAX));
+        let agreements = [(); 3].map(|()| Limiter::new(IN_FLIGHT_MAX / 2, PER_MERCHANT_MAX));
         Self {
             sites: Sites::new(config, tls, forced_out),
             reports,
@@ -247,9 +248,9 @@ impl MerchantCall {
     }
 
     /// Swaps the report permit for an agreement permit, so a slow provider blocks no reports.
-    pub(super) fn for_agreement(self, cancels: bool) -> Result<Self, Problem> {
-        let full = || Problem::of(Code::Overloaded).because("too many requests await Alipay");
-        let permit = self.server.books.agreements[usize::from(cancels)].take(self.mch_id);
+    pub(super) fn for_agreement(self, lane: Lane) -> Result<Self, Problem> {
+        let full = || Problem::of(Code::Overloaded).because("too many requests await the wallet");
+        let permit = self.server.books.agreements[lane as usize].take(self.mch_id);
         Ok(Self { admission: Admission::Api { _permit: permit.ok_or_else(full)? }, ..self })
     }
 

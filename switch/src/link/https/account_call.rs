@@ -22,6 +22,11 @@ impl LinkThread {
         call.is_served_by(&*self.adapter(), account).then_some(())?;
         Some(match call {
             AccountCall::SignIn { .. } => self.sign_in(account, call).await,
+            AccountCall::Offer(signing) => {
+                let sign =
+                    move |it: &dyn Adapter, account: &str| signing.sign(it, account, host_time());
+                self.sign_queued(&self.adapter(), account, sign).await
+            }
             _ => self.send_account_call(account, call).await,
         })
     }
@@ -46,6 +51,19 @@ impl LinkThread {
         call.response(&*adapter, account, &response, host_time())
     }
 
+    /// Signs in the payments' queue, because merchants poll agreements and must not overtake it.
+    async fn sign_queued<T: Send + 'static>(
+        &self,
+        adapter: &Arc<dyn Adapter>,
+        account: &str,
+        sign: impl FnOnce(&dyn Adapter, &str) -> T + Send + 'static,
+    ) -> Result<T, String> {
+        let (adapter, account) = (Arc::clone(adapter), account.to_owned());
+        let until = SendBy::after(self.settings.reply_timeout);
+        let signed = self.threads.sign(Priority::Normal, until, move || sign(&*adapter, &account));
+        signed.await.ok_or_else(|| "the signing threads are busy".to_owned())
+    }
+
     async fn send_account_call(&self, account: &str, call: AccountCall) -> Result<String, String> {
         let (adapter, copy) = (self.adapter(), call.clone());
         let nonce = nonce().ok_or("the random number generator failed")?;
@@ -53,12 +71,7 @@ impl LinkThread {
             copy.request(it, account, host_time(), &nonce, encrypt)
         };
         let request = if matches!(call, AccountCall::Agreement(_)) {
-            // Merchants poll these, so they must not overtake payments.
-            let (adapter, account) = (Arc::clone(&adapter), account.to_owned());
-            let until = SendBy::after(self.settings.reply_timeout);
-            let signed =
-                self.threads.sign(Priority::Normal, until, move || sign(&*adapter, &account));
-            signed.await.ok_or("the signing threads are busy")??
+            self.sign_queued(&adapter, account, sign).await??
         } else {
             self.offload(&adapter, account, sign).await?
         };

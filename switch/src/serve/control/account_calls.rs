@@ -27,7 +27,7 @@ impl NodeControl {
         let links = self.http_links.get().cloned().unwrap_or_default();
         let metrics = Arc::clone(self.metrics());
         let field = match call {
-            AccountCall::Agreement(_) => "agreement",
+            AccountCall::Agreement(_) | AccountCall::Offer(_) => "agreement",
             AccountCall::VerifyToken(_) => "app_auth_token",
             AccountCall::ExchangeCode(_) => "app_auth_code",
             AccountCall::Receiver(_) | AccountCall::AlipayReceiver(..) => "receiver",

@@ -1,12 +1,15 @@
-//! Queries or cancels, at their wallets, the agreements that a payment's attempts have signed.
+//! Executes requests about agreements at their wallets. An agreement with a payment differs from
+//! one without only in how the engine finds its attempts.
 
 use super::account_calls::TIMEOUT;
 use super::{NodeControl, spawn_reply};
 use crate::admin::control::{ControlError, PendingReply};
-use crate::admin::merchants::agreements::{AgreementRequest, AgreementResult};
+use crate::admin::merchants::agreements::{Action, AgreementRequest, AgreementResult, Source};
 use crate::channel::agreement::{Agreement, Failure, Inquiry};
+use crate::channel::signing::Signing;
 use crate::channel::{AccountCall, alipay, wechatpay};
-use crate::engine::{AgreementAttempt, Engine, HistoryKey};
+use crate::engine::{AgreementAttempt, Engine, HistoryKey, RejectKind};
+use crate::inspect::engines::Engines;
 use crate::link::https::{HttpLink, grants};
 use crate::secret::Kek;
 use protocol::channel::order_digest;
@@ -18,27 +21,52 @@ impl NodeControl {
         &self,
         request: AgreementRequest,
     ) -> PendingReply<AgreementResult> {
-        let AgreementRequest { mch_id, out_trade_no, kind, cancels, .. } = request;
-        let scene = request.scene.clone();
-        let (engines, shard) = (self.engines(), self.shard(&mch_id));
+        let (engines, shard) = (self.engines(), self.shard(&request.mch_id));
         let links = self.http_links.get().cloned().unwrap_or_default();
         let inquirer = Arc::new(Inquirer { links, kek: Arc::clone(&self.keys), request });
         spawn_reply(async move {
-            let key = HistoryKey::Digest(order_digest(&mch_id, &out_trade_no));
-            let read =
-                move |it: &Engine| it.agreement_attempts((kind, &scene), &mch_id, &out_trade_no);
-            // The HTTP API server has just found the payment, so only a new leader can lack it.
-            let found = engines.read_payment(shard, key, read).await?;
-            let mut attempts = match found.ok_or(ControlError::NoLeader)? {
-                Ok(attempts) => attempts,
-                Err(scenes) => return Ok(Err(Failure::OtherScene(scenes.join(" or ")))),
-            };
-            if !cancels && attempts.iter().any(|it| it.is_paid) {
-                attempts.retain(|it| it.is_paid);
-            }
-            Ok(inquirer.query_all(attempts).await)
+            let found = find_attempts(engines, shard, &inquirer.request).await?;
+            Ok(match found {
+                Ok(attempts) => inquirer.query_all(attempts).await,
+                Err(failure) => Err(failure),
+            })
         })
     }
+}
+
+async fn find_attempts(
+    engines: Engines,
+    shard: u16,
+    request: &AgreementRequest,
+) -> Result<Result<Vec<AgreementAttempt>, Failure>, ControlError> {
+    let AgreementRequest { mch_id, id, kind, .. } = *request;
+    let scene = request.scene.clone();
+    if let Source::Standalone { account } = &request.source {
+        let account = account.clone();
+        let derive = move |it: &Engine| {
+            it.standalone_agreement((kind, &scene), &mch_id, &id, account.as_deref())
+        };
+        let attempt = engines.read(shard, derive).await?.map_err(ControlError::Rejected)?;
+        return Ok(Ok(vec![attempt]));
+    }
+    let key = HistoryKey::Digest(order_digest(&mch_id, &id));
+    let read = move |it: &Engine| it.agreement_attempts((kind, &scene), &mch_id, &id);
+    let found = engines.read_payment(shard, key, read).await?;
+    let mut attempts = match found.ok_or(ControlError::Rejected(RejectKind::NoPayment.into()))? {
+        Ok(attempts) => attempts,
+        Err(scenes) => {
+            let why = format!("sign_scene: expected the payment's tag, {}", scenes.join(" or "));
+            return Ok(Err(Failure::Invalid(why)));
+        }
+    };
+    if !matches!(request.action, Action::Cancel) && attempts.iter().any(|it| it.is_paid) {
+        attempts.retain(|it| it.is_paid);
+    }
+    if matches!(request.action, Action::Remind(_)) {
+        // A payment may have both wallets' tags, and only WeChat Pay has notices.
+        attempts.retain(|it| it.kind == kind);
+    }
+    Ok(Ok(attempts))
 }
 
 struct Inquirer {
@@ -64,46 +92,91 @@ impl Inquirer {
         Agreement::of_attempts(all).ok_or_else(|| Failure::Rejected(why.to_owned()))
     }
 
-    async fn send(&self, account: &str, inquiry: &Inquiry) -> Result<String, Failure> {
-        for link in &self.links {
-            let call = AccountCall::Agreement(inquiry.clone());
-            if let Some(result) = link.call_account(account, call).await {
-                return result.map_err(Failure::Unavailable);
+    async fn query(self: Arc<Self>, attempt: AgreementAttempt) -> AgreementResult {
+        let mut inquiry = self.inquiry(&attempt)?;
+        let mut agreement = loop {
+            let content = self.send(&attempt, AccountCall::Agreement(inquiry.clone())).await?;
+            if let Some(agreement) = inquiry.advance(&content)? {
+                break agreement;
             }
+        };
+        if !self.is_standalone() {
+            return Ok(agreement);
         }
-        Err(Failure::Rejected(match inquiry {
-            Inquiry::Alipay(_) => format!("no Alipay channel has the keys or token of {account}"),
-            Inquiry::WechatPay(_) => {
-                format!("no `sign` or `agreement` channel has the API v2 key of {account}")
-            }
-        }))
+        // A charge would go to another account, which does not know the number.
+        if !attempt.is_current {
+            agreement.hide_number();
+        }
+        if let Action::Offer(terms) = &self.request.action
+            && agreement.may_be_signed()
+        {
+            let (terms, token) = (terms.clone(), self.token(&attempt)?);
+            let signing = Signing { kind: attempt.kind, terms, code: attempt.charge_no, token };
+            let content = self.send(&attempt, AccountCall::Offer(signing)).await?;
+            agreement.offer = Some(Signing::read(&content)?);
+        }
+        agreement.account = Some(attempt.account.to_string());
+        agreement.code = Some(attempt.charge_no.as_str().to_owned());
+        Ok(agreement)
+    }
+
+    fn is_standalone(&self) -> bool {
+        matches!(self.request.source, Source::Standalone { .. })
     }
 
     fn inquiry(&self, attempt: &AgreementAttempt) -> Result<Inquiry, Failure> {
-        let AgreementRequest { mch_id, cancels, .. } = &self.request;
         let AgreementAttempt { charge_no, ref scene, is_paid, .. } = *attempt;
+        let cancels = matches!(self.request.action, Action::Cancel);
+        let reminder = match self.request.action {
+            Action::Remind(amount) => Some(amount),
+            _ => None,
+        };
+        if reminder.is_some() && !attempt.is_current {
+            let why = "the merchant's recurring charges no longer go to this agreement's account";
+            return Err(Failure::Rejected(why.to_owned()));
+        }
         if attempt.kind == wechatpay::PROVIDER.kind {
-            let mut inquiry = wechatpay::agreement::Inquiry::new(charge_no, scene, *cancels);
+            let mut inquiry = wechatpay::agreement::Inquiry::new(charge_no, scene, cancels);
             inquiry.is_paid = is_paid;
+            inquiry.is_standalone = self.is_standalone();
+            inquiry.reminder = reminder;
             return Ok(Inquiry::WechatPay(inquiry));
         }
-        let mut inquiry = alipay::agreement::Inquiry::new(charge_no, scene, *cancels);
+        let mut inquiry = alipay::agreement::Inquiry::new(charge_no, scene, cancels);
         inquiry.is_paid = is_paid;
-        if let Some(wrapped) = &attempt.grant {
-            inquiry.token =
-                grants::with_token(&self.kek, mch_id, &attempt.account, wrapped, str::to_owned)
-                    .ok_or_else(|| Failure::Unavailable(grants::WRONG_KEK.to_owned()))?;
-        }
+        inquiry.is_standalone = self.is_standalone();
+        inquiry.token = self.token(attempt)?;
         Ok(Inquiry::Alipay(inquiry))
     }
 
-    async fn query(self: Arc<Self>, attempt: AgreementAttempt) -> AgreementResult {
-        let mut inquiry = self.inquiry(&attempt)?;
-        loop {
-            let content = self.send(&attempt.account, &inquiry).await?;
-            if let Some(agreement) = inquiry.advance(&content)? {
-                return Ok(agreement);
+    /// Decrypts the seller's token at Alipay. Returns "" if the account has none.
+    fn token(&self, attempt: &AgreementAttempt) -> Result<String, Failure> {
+        let Some(wrapped) = &attempt.grant else { return Ok(String::new()) };
+        grants::with_token(
+            &self.kek,
+            &self.request.mch_id,
+            &attempt.account,
+            wrapped,
+            str::to_owned,
+        )
+        .ok_or_else(|| Failure::Unavailable(grants::WRONG_KEK.to_owned()))
+    }
+
+    async fn send(&self, attempt: &AgreementAttempt, call: AccountCall) -> Result<String, Failure> {
+        let account = &*attempt.account;
+        for link in &self.links {
+            if let Some(result) = link.call_account(account, call.clone()).await {
+                return result.map_err(Failure::Unavailable);
             }
         }
+        Err(Failure::Rejected(match call {
+            AccountCall::Agreement(Inquiry::Alipay(_)) => {
+                format!("no Alipay channel has the keys or token of {account}")
+            }
+            AccountCall::Agreement(Inquiry::WechatPay(_)) => {
+                format!("no `sign` or `agreement` channel has the API v2 key of {account}")
+            }
+            _ => format!("no `agreement` channel has the keys of {account}"),
+        }))
     }
 }

@@ -111,6 +111,8 @@ const SENTENCES = {
   link: ({ mch_id, out_trade_no, amount, currency }) => html`${rich("Created a payment link for {merchant}", { merchant: merchant_link(mch_id) })}
     ${aside(html`<a class="number" href=${address("search", { q: `${mch_id} ${out_trade_no}` })}>${out_trade_no}</a> · ${money(amount, currency)}`)}`,
   link_closed: ({ mch_id, out_trade_no }) => html`${rich("Closed a payment link of {merchant}", { merchant: merchant_link(mch_id) })}${aside(out_trade_no.slice(0, -2))}`,
+  agreement_cancellation: ({ mch_id, out_trade_no, signing_id, sign_scene, account }) => html`${rich("Requested to cancel an agreement of {merchant}",
+    { merchant: merchant_link(mch_id) })}${aside([out_trade_no, signing_id, sign_scene, account].filter(Boolean).join(" · "))}`,
   staff_close: record => rich("Requested to close or void {payment}", { payment: payment_of(record) }),
   staff_resend: record => rich("Resent an event of {payment}", { payment: payment_of(record) }),
   refund: record => FOLLOW_UP_SENTENCES[record.for]?.(record) ?? html`${record.origin ? rich("Recorded an external refund of {payment}", { payment: payment_of(record) })
@@ -154,10 +156,11 @@ function commands(records) {
   });
 }
 
-/** An upload or acceptance as a record of its own. Further settings in it only drop old acceptances. @param {Change} record @returns {Change} */
-function with_bill(record) {
+/** An upload, acceptance or cancellation as a record of its own. Further settings in it only drop old acceptances. @param {Change} record @returns {Change} */
+function unpacked(record) {
   const { kind, name, value } = record.settings?.[0] ?? {};
   if (kind === "bill_upload") return { ...record, ...JSON.parse(value), kind };
+  if (kind === "policy" && name === "agreement-cancellation") return { ...record, ...JSON.parse(value), kind: "agreement_cancellation" };
   if (kind !== "acceptance") return record;
   const [day, service, account] = name.split(" ");
   return { ...record, kind, day, service, account, note: JSON.parse(value).note };
@@ -175,7 +178,7 @@ const change_table = records => table([
   { name: t("What"), cell: record => html`${SENTENCES[record.kind]?.(record) ?? word(record.kind)}
     <small class="aside less">${who(record)}, ${moment(record.at_us / 1000)}</small>` },
   { name: t("Note"), cell: notes },
-], commands(records).map(with_bill));
+], commands(records).map(unpacked));
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ query: { mch }, signal }) {

@@ -3,6 +3,7 @@
 import { html, nothing } from "./lit-html.js";
 import { accounts_card } from "./accounts.js";
 import { address } from "./address.js";
+import { agreements_card } from "./agreements.js";
 import { Failure, get, may_change, post, watch } from "./api.js";
 import { codes_card } from "./codes.js";
 import { ask } from "./dialog.js";
@@ -180,7 +181,7 @@ function cards(mch, signal, after) {
   const [risk, tokens, webhook, stores, portal] = [risk_card, tokens_card, webhook_card, stores_card, portal_link_card].map(start => start(mch, signal));
   const accounts = accounts_card(mch, signal, after), codes = codes_card(mch, signal);
   return (/** @type {Merchant} */ merchant) => html`${head(merchant, after)}<div class="split">
-    <div class="stack">${card(t("Accepted today"), use_today(merchant))}${accounts(merchant)}${tokens()}${portal()}${h5_card(merchant, after)}${card(t("Access"), access(merchant))}${risk()}</div>
+    <div class="stack">${card(t("Accepted today"), use_today(merchant))}${accounts(merchant)}${tokens()}${portal()}${h5_card(merchant, after)}${agreements_card(mch)}${card(t("Access"), access(merchant))}${risk()}</div>
     <div class="stack">${webhook()}${external_events_card(merchant, after)}${links_card(mch, usual_currency(merchant))}${codes(usual_currency(merchant))}${stores()}${card(t("Limits"), limit_table(merchant, after))}</div></div>`;
 }
 

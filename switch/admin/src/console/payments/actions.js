@@ -1,6 +1,7 @@
 // What operators do to a payment on its merchant's behalf.
 
 import { html, nothing } from "./lit-html.js";
+import { agreement_buttons } from "./agreements.js";
 import { Failure, post } from "./api.js";
 import { ask } from "./dialog.js";
 import { decimal, money, parse_amount } from "./format.js";
@@ -69,5 +70,6 @@ export function action_buttons(story, after) {
   return html`${authorised ? change_button(t("Capture"), () => capture(story, after)) : nothing}
     ${finished_at_ms || state === "MANUAL" || has("CAPTURE") ? nothing : change_button(authorised ? t("Void") : t("Close the payment"), () => close(story, after))}
     ${link ? change_button(t("Close the link"), () => close_link(story.mch_id, link, after)) : nothing}
-    ${sharing && state === "PAID" && !has("FINISH") ? change_button(t("Finish sharing"), () => finish(story, after)) : nothing}`;
+    ${sharing && state === "PAID" && !has("FINISH") ? change_button(t("Finish sharing"), () => finish(story, after)) : nothing}
+    ${agreement_buttons(story)}`;
 }

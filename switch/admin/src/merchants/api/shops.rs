@@ -1,6 +1,6 @@
 //! What an HTTP API server relays for a merchant. `openapi.json` describes the fields.
 
-use crate::api::{CreateCodeRequest, RefundLimits};
+use crate::api::{AgreementCommand, CreateCodeRequest, RefundLimits};
 use serde::{Deserialize, Serialize};
 
 /// `POST /v1/shops/{mch_id}`: an operation of the merchants' API for codes, stores or agreements.
@@ -68,7 +68,7 @@ pub enum ShopCommand {
         /// When its URL was issued.
         issued_ms: u64,
     },
-    /// Queries or cancels a payer's agreement.
+    /// Offers, queries or cancels a payer's agreement, or announces its next charge.
     Agreement(AgreementCommand),
     /// Reads what the portal's refund dialog shows.
     Refundable {
@@ -129,17 +129,4 @@ pub struct RefundOutcome {
     pub amount: i64,
     /// ISO 4217.
     pub currency: String,
-}
-
-/// Names a payer's agreement.
-#[derive(Clone, Debug, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct AgreementCommand {
-    /// The payment that was to sign it.
-    pub out_trade_no: String,
-    /// Its scene at Alipay, or its plan at WeChat Pay.
-    pub sign_scene: String,
-    /// Whether to end it.
-    pub cancel: bool,
 }

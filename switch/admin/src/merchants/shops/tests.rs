@@ -62,14 +62,3 @@ fn a_stores_url_is_repeated_for_an_hour_and_never_revived() {
     assert!(issue(Some(101), 300).is_some());
     assert_eq!([None, Some(100)].map(|late| issue(late, 400)), [None, None]);
 }
-
-#[test]
-fn polling_an_agreement_leaves_the_allowance_for_cancellations() {
-    let (rates, start, mch_id) =
-        (RateLimiter::default(), Instant::now(), MchId::parse(b"M1").unwrap());
-    let flood = |cancels, seconds| {
-        let now = start + Duration::from_secs(seconds);
-        (0..100).filter(|_| rates.take_agreement(mch_id, cancels, now).is_ok()).count()
-    };
-    assert_eq!([flood(false, 0), flood(true, 0), flood(false, 1)], [60, 60, 5]);
-}

@@ -7,7 +7,7 @@ use crate::wechatpay::v2::Key;
 use crate::xml;
 
 const ACCOUNT: &str = "1900000109";
-const CONTRACT_ID: &str = "202701010000000001";
+pub(super) const CONTRACT_ID: &str = "202701010000000001";
 
 fn inquiry(cancels: bool, is_paid: bool) -> Inquiry {
     let mut inquiry = agreement::Inquiry::new(ChannelNo::parse(b"P1").unwrap(), "123", cancels);
@@ -15,7 +15,7 @@ fn inquiry(cancels: bool, is_paid: bool) -> Inquiry {
     Inquiry::WechatPay(inquiry)
 }
 
-fn signed(text: &str) -> String {
+pub(super) fn signed(text: &str) -> String {
     let mut fields = fields(&format!("return_code=SUCCESS {text}"));
     fields.insert("sign".into(), Key::new(KEY).unwrap().sign_md5(&fields));
     xml::encode(&fields)
@@ -25,10 +25,11 @@ fn unsigned(text: &str) -> String {
     xml::encode(&fields(&format!("return_code=SUCCESS {text}")))
 }
 
-fn found(state: u8) -> String {
+pub(super) fn found(state: u8) -> String {
+    let ended = if state == 1 { "2027-01-01" } else { "" };
     format!(
         "result_code=SUCCESS mch_id={ACCOUNT} contract_code=P1 contract_id={CONTRACT_ID} \
-         contract_state={state}"
+         contract_state={state} contract_terminated_time={ended}"
     )
 }
 
@@ -36,7 +37,7 @@ fn found(state: u8) -> String {
 fn run(mut inquiry: Inquiry, responses: &[&str]) -> String {
     let adapter = load(&SIGN_ORDER, FILE).unwrap().adapter;
     let mut results = Vec::from_iter(responses.iter().map(|body| {
-        let content = inquiry.verify(&*adapter, ACCOUNT, &message(body));
+        let content = inquiry.verify(&*adapter, ACCOUNT, &message(body), HostTime(0));
         inquiry.advance(&content.map_err(Failure::Unavailable)?)
     }));
     let last = results.pop().unwrap();
@@ -57,7 +58,7 @@ fn requests_name_the_appid_of_charges_and_have_no_nonce() {
     let file = format!("{FILE}\nappids = {{ app = 'wxapp' }}");
     let [sign, barcodes] = [&SIGN_ORDER, &BARCODE_V2].map(|it| load(it, &file).unwrap().adapter);
     let sent = |inquiry: &Inquiry| {
-        let request = inquiry.request(&*sign, ACCOUNT, HostTime(0)).unwrap();
+        let request = inquiry.request(&*sign, ACCOUNT, HostTime(0), &[0; 16]).unwrap();
         let mut fields = xml::decode(request.body.as_bytes()).unwrap();
         assert_eq!(fields.remove("sign"), Some(Key::new(KEY).unwrap().sign_md5(&fields)));
         (request.path, fields)
@@ -101,6 +102,7 @@ fn only_a_signed_response_about_this_contract_gives_its_state() {
         (signed(&format!("{active} mch_id=1")), "unavailable"),
         (signed(&format!("{active} contract_id=")), "unavailable"),
         (signed(&found(2)), "unavailable"),
+        (signed(&format!("{} contract_terminated_time=", found(1))), "ABSENT"),
         (signed(&format!("result_code=FAIL err_code={CONTRACT_ID}")), "unavailable"),
         (signed("result_code=FAIL err_code=NO_AUTH"), "rejected"),
     ] {

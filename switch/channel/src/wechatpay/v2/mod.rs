@@ -2,7 +2,7 @@
 //! refunds, shares and bills use API v3.
 
 pub(super) mod callback;
-mod request;
+pub(super) mod request;
 pub(super) mod response;
 
 use super::recurring::has_contracts;

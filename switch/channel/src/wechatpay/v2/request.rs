@@ -123,12 +123,25 @@ impl Caller<'_> {
         self.signed(path, common.into_iter().chain(more.iter().map(|it| (it.0, &*it.1))))
     }
 
-    /// Adds the merchant's IDs and appids, omits empty fields, and signs the request.
+    /// Builds a request from the [signed fields](Self::signed_fields).
     pub(in crate::wechatpay) fn signed<'a>(
         &'a self,
         path: &str,
         more: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> HttpRequest {
+        let body = xml::encode(&self.signed_fields(more));
+        let headers = vec![
+            ("content-type", "text/xml; charset=utf-8".into()),
+            ("user-agent", concat!("payswitch/", env!("CARGO_PKG_VERSION")).into()),
+        ];
+        HttpRequest { method: "POST", path: path.into(), headers, body }
+    }
+
+    /// Adds the merchant's IDs and appids, omits empty fields, and adds the signature.
+    pub(in crate::wechatpay) fn signed_fields<'a>(
+        &'a self,
+        more: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Fields {
         let ids = [
             ("appid", self.merchant.appid),
             ("mch_id", self.merchant.mchid),
@@ -141,11 +154,7 @@ impl Caller<'_> {
         let mut fields: Fields = all.map(|(name, value)| (name.into(), clean(value))).collect();
         fields.retain(|_, value| !value.is_empty());
         fields.insert("sign".into(), self.credentials.sign(&fields));
-        let headers = vec![
-            ("content-type", "text/xml; charset=utf-8".into()),
-            ("user-agent", concat!("payswitch/", env!("CARGO_PKG_VERSION")).into()),
-        ];
-        HttpRequest { method: "POST", path: path.into(), headers, body: xml::encode(&fields) }
+        fields
     }
 }
 
@@ -176,7 +185,7 @@ fn recurring(shop: &Shop, call: &ProviderCall<'_>, payer: &PayerDetails<'_>) -> 
 }
 
 /// Derives 18 digits from the charge ID, so that an order repeated after a restore is identical.
-fn request_serial(charge_id: &str) -> u64 {
+pub(in crate::wechatpay) fn request_serial(charge_id: &str) -> u64 {
     const FIRST: u64 = 10_u64.pow(17);
     let hash = Sha256::digest(charge_id)[..8].iter().fold(0, |sum, it| sum << 8 | u64::from(*it));
     FIRST + hash % (9 * FIRST)

@@ -7,6 +7,7 @@ use crate::Engine;
 use crate::order::PayFlags;
 use protocol::code::Method;
 use protocol::id::ShortText;
+use protocol::money::Currency;
 
 /// A set, a channel that uses it, and the merchant's account there.
 type ChannelAccount<'a> = (&'a ShortText, u16, &'a str);
@@ -35,7 +36,8 @@ impl Engine {
         let may_choose = self.site.routes.agreement_role(channel) != AgreementRole::Signs;
         let Some(own) = self.provider(channel).filter(|_| may_choose) else { return Ok(()) };
         let is_agreement = self.contract(channel).rules.needs_own_account;
-        let accounts = self.wallet_accounts(own.kind, is_agreement, context);
+        let accounts =
+            self.wallet_accounts(own.kind, is_agreement, context.merchant, context.input.currency);
         let first = first_of(own.kind, accounts.clone());
         let first = first.filter(|(set, ..)| **set != own.set);
         let appid = |channel: u16, account| {
@@ -63,12 +65,14 @@ impl Engine {
     }
 
     /// The account that takes the merchant's recurring charges at a kind of provider.
-    pub(super) fn agreement_account(
+    pub(crate) fn agreement_account(
         &self,
         kind: ShortText,
-        context: &RoutingContext<'_>,
+        merchant: u32,
+        currency: Currency,
     ) -> Option<&str> {
-        first_of(kind, self.wallet_accounts(kind, true, context)).map(|(.., account)| account)
+        let accounts = self.wallet_accounts(kind, true, merchant, currency);
+        first_of(kind, accounts).map(|(.., account)| account)
     }
 
     /// The merchant's accounts for recurring charges, or for other wallet payments.
@@ -76,9 +80,9 @@ impl Engine {
         &'a self,
         kind: ShortText,
         is_agreement: bool,
-        context: &RoutingContext<'_>,
+        merchant: u32,
+        currency: Currency,
     ) -> impl Iterator<Item = ChannelAccount<'a>> + Clone + use<'a> {
-        let (merchant, currency) = (context.merchant, context.input.currency);
         self.config.channels.iter().filter_map(move |it| {
             let provider = it.provider.as_ref().filter(|provider| provider.kind == kind)?;
             let is_alike = it.rules.needs_own_account == is_agreement

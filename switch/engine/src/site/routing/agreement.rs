@@ -15,7 +15,7 @@ pub(crate) const ALIPAY: &str = "alipay";
 pub(crate) const WECHAT_PAY: &str = "wechatpay";
 const FIRST_DATE: &str = "to.alipay.sign_first_date";
 const BEIJING_OFFSET_MIN: i16 = 8 * 60;
-pub(super) const NEEDS_ACCOUNT: &str =
+pub(crate) const NEEDS_ACCOUNT: &str =
     "signing needs the merchant's own account at an `agreement` channel";
 
 /// The wallets at which a payment requests an agreement. Their adapters validate the terms.
@@ -115,8 +115,9 @@ impl Engine {
             _ => Err("the channel cannot sign agreements"),
         }
         .map_err(SkipReason::Unsupported)?;
-        let recurring_account =
-            self.agreement_account(kind, context).ok_or(SkipReason::Unsupported(NEEDS_ACCOUNT))?;
+        let recurring_account = self
+            .agreement_account(kind, context.merchant, context.input.currency)
+            .ok_or(SkipReason::Unsupported(NEEDS_ACCOUNT))?;
         if self.account(context.merchant, channel).is_none_or(|it| **it != *recurring_account) {
             return Err(SkipReason::NoAccount);
         }

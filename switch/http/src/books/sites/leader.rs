@@ -64,6 +64,7 @@ impl Site {
                 return Err(Problem::of(Code::GatewayNotAllowed).field("amount", why));
             }
             "idempotency_conflict" => Problem::of(Code::IdempotencyConflict),
+            "merchant_inactive" => Problem::of(Code::MerchantNotActive),
             "rate_limited" => Problem::of(Code::RateLimited),
             "channel_unavailable" => Problem::of(Code::ChannelUnavailable),
             "busy" => Problem::of(Code::Overloaded),

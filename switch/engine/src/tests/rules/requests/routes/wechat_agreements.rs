@@ -294,3 +294,23 @@ fn each_attempt_is_looked_up_at_its_own_wallet() {
         assert_eq!(find("one", given), Err::<_, Vec<String>>(vec!["1001".to_owned()]));
     }
 }
+
+#[test]
+fn an_agreement_without_a_payment_has_its_own_code_and_follows_the_recurring_account() {
+    let (mut world, id) = (routing(&[CHARGE]), OutTradeNo::parse(b"one").unwrap());
+    let derive = |world: &World, account: Option<&str>| {
+        let found = world.engine.standalone_agreement(("wechatpay", "1001"), &mch(), &id, account);
+        found.map(|it| {
+            (it.charge_no.as_str()[26..].to_owned(), it.account.to_string(), it.is_current)
+        })
+    };
+    let at = |account: &str, is_current| Ok(("A01".to_owned(), account.to_owned(), is_current));
+    assert_eq!(derive(&world, None), at("1", true));
+    assign(&mut world, true, "wechatpay", "7/8/wx1").unwrap();
+    assert_eq!(derive(&world, None), at("7/8/wx1", true));
+    assert_eq!(derive(&world, Some("7/8")), at("7/8", true));
+    assert_eq!(derive(&world, Some("1")), at("1", false));
+    assign(&mut world, true, "wechatpay", "").unwrap();
+    assert_eq!(derive(&world, None).unwrap_err().kind, crate::RejectKind::NoRoute);
+    assert_eq!(derive(&world, Some("1")), at("1", false));
+}
