@@ -1,5 +1,6 @@
 //! Builds WeChat Pay's callbacks to merchants, encrypted with their APIv3 key.
 
+use super::global::Reading;
 use super::keys::{ApiKey, Sealed};
 use super::rules::Book;
 use super::view;
@@ -77,7 +78,10 @@ fn callback(
         "summary": summary,
         "resource": sealed,
     });
-    body["resource"]["original_type"] = json!(sealed.associated_data);
+    let global = book.order_of(index).terms.global.as_ref();
+    if global.is_none_or(|terms| terms.reading == Reading::Alike) {
+        body["resource"]["original_type"] = json!(sealed.associated_data);
+    }
     Callback {
         url: url.to_owned(),
         index,

@@ -12,8 +12,8 @@ use std::path::Path;
 
 /// The CA of the simulator's certificates.
 pub(super) const CA: &str = "channels/wechat-ca.pem";
-/// The global API's codes for absence, under the default reading.
-const NOT_FOUND: &str = "order_not_found = \"NOT_FOUND\"\nrefund_not_found = \"NOT_FOUND\"\n";
+/// The global API's code for an unknown refund, under the default reading.
+const NOT_FOUND: &str = "refund_not_found = \"NOT_FOUND\"\n";
 
 /// Writes all files, and returns instructions for the user.
 pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failure> {

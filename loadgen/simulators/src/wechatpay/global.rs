@@ -5,8 +5,8 @@ use super::account::Account;
 use super::call::{Call, Party, Pay};
 use super::provider::{CallResult, WechatPay};
 use super::rejection::{
-    APPID_MCHID_NOT_MATCH, INVALID_REQUEST, ORDER_CLOSED, PARAM_ERROR, Rejected, TRADE_OVERDUE,
-    USER_PAYING,
+    APPID_MCHID_NOT_MATCH, INVALID_REQUEST, ORDER_CLOSED, PARAM_ERROR, REENTRY, Rejected,
+    Rejection, TRADE_OVERDUE, USER_PAYING,
 };
 use super::rules::{self, Order, REFUNDABLE_MS, REVERSED_AFTER_MS, REVERSIBLE_MS};
 use crate::web::base::Exchange;
@@ -31,16 +31,16 @@ const RATES: [(&str, i64); 8] = [
     ("KRW", 521_000),
 ];
 /// The mainland's error codes, and what [`Reading::Unlike`] sends in their place. Only the first
-/// four have a source. The others stand for codes that no client knows.
+/// five have a source. The others stand for codes that no client knows.
 const UNLIKE_CODES: [(&str, &str); 12] = [
     ("ORDER_NOT_EXIST", "NOT_FOUND"),
     ("RESOURCE_NOT_EXISTS", "NOT_FOUND"),
     ("SYSTEM_ERROR", "SYSTEMERROR"),
     ("BANK_ERROR", "SYSTEMERROR"),
+    ("AUTH_CODE_INVALID", "AUTHCODE_INVALID"),
     ("FREQUENCY_LIMITED", "TOO_FREQUENT"),
     ("RATELIMIT_EXCEEDED", "TOO_FREQUENT"),
     ("NO_AUTH", "NOT_PERMITTED"),
-    ("NOT_ENOUGH", "PAYER_BALANCE_LOW"),
     ("ORDER_CLOSED", "ORDER_ENDED"),
     ("ORDER_NOT_READY", "ORDER_BUSY"),
     ("OUT_TRADE_NO_USED", "ORDER_EXISTS"),
@@ -73,15 +73,25 @@ pub(super) fn rate(currency: &str) -> Option<i64> {
 impl Reading {
     /// Gives the rejection of a call this reading's code.
     pub(super) fn reword(self, call: Option<&Call>, mut rejected: Rejected) -> Rejected {
-        let code = &mut rejected.rejection.code;
-        // This code is documented for refunds only.
-        let is_documented = *code == "NOT_ENOUGH" && matches!(call, Some(Call::Refund(_)));
-        if self == Self::Unlike && !is_documented {
-            *code = UNLIKE_CODES.iter().find(|it| it.0 == *code).map_or(*code, |it| it.1);
-        }
-        rejected.rejection.number = 0;
+        let rejection = &mut rejected.rejection;
+        let unlike = UNLIKE_CODES.iter().find(|it| self == Self::Unlike && it.0 == rejection.code);
+        let documented = call.and_then(|call| documented_code(call, *rejection));
+        rejection.code = documented.or(unlike.map(|it| it.1)).unwrap_or(rejection.code);
+        rejection.number = 0;
         rejected
     }
+}
+
+/// Returns the code that WeChat Pay's guide gives for a rejection. Both readings use it.
+fn documented_code(call: &Call, rejection: Rejection) -> Option<&'static str> {
+    Some(match (call, rejection.code) {
+        (Call::Pay(_), "NOT_ENOUGH") => "NOTENOUGH",
+        (Call::Query(_), "ORDER_NOT_EXIST") => "ORDERNOTEXIST",
+        (Call::Query(_), "FREQUENCY_LIMITED" | "RATELIMIT_EXCEEDED") => "RATE_LIMITED",
+        (Call::Refund(_), "BANK_ERROR") => "BIZERR_NEED_RETRY",
+        (Call::Refund(_), _) if rejection == REENTRY => "OUT_REFUND_NO_USED",
+        _ => return None,
+    })
 }
 
 impl WechatPay {
@@ -172,19 +182,23 @@ fn check_currency(pay: &Pay, account: &Account) -> Result<(), Rejected> {
 impl GlobalTerms {
     /// Converts an amount of the order's currency to fen.
     pub(super) fn to_fen(&self, amount: i64) -> i64 {
-        let is_whole = self.reading == Reading::Unlike && ["JPY", "KRW"].contains(&&*self.currency);
+        let is_whole =
+            self.currency == "JPY" || self.currency == "KRW" && self.reading == Reading::Unlike;
         let hundredths = i128::from(amount) * if is_whole { 100 } else { 1 };
         let fen = hundredths * i128::from(rate(&self.currency).unwrap_or_default()) / RATE_SCALE;
         i64::try_from(fen).unwrap_or(i64::MAX).max(1)
     }
 
     /// Turns the mainland's JSON of an order into the global API's.
-    pub(super) fn order(&self, body: &mut Value) {
+    pub(super) fn order(&self, body: &mut Value, was_paid: bool) {
         self.convert(&mut body["amount"]);
         rename(body, "transaction_id", "id");
         match (self.reading, body["trade_state"].as_str()) {
             (Reading::Unlike, Some("PAYERROR")) => body["trade_state"] = json!("PAY_FAILED"),
             (Reading::Unlike, Some("REFUND")) => body["trade_state"] = json!("SUCCESS"),
+            (Reading::Unlike, Some("REVOKED")) if !was_paid => {
+                body["trade_state"] = json!("CLOSED")
+            }
             _ => {}
         }
     }

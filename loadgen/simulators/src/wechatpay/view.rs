@@ -67,7 +67,7 @@ fn order_json(order: &Order, at: u32, state: State, paid_ms: u64, excess: i64) -
     if state == State::Success {
         add_payment(&mut body, order, at, paid_ms);
     }
-    pay.global.iter().for_each(|terms| terms.order(&mut body));
+    pay.global.iter().for_each(|terms| terms.order(&mut body, paid_ms > 0));
     body
 }
 

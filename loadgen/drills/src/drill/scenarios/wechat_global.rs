@@ -26,7 +26,7 @@ pub(in super::super) fn drills(mainland: &Drill) -> [Drill; 2] {
 pub(in super::super) fn prepare(drill: &Drill, extras: &mut Extras<'_>) -> bool {
     extras.configure = match drill.name.as_str() {
         UNLIKE => Some(use_global_products),
-        ALIKE => Some(|it| use_global_products(it).and_then(|()| use_mainland_codes(it))),
+        ALIKE => Some(|it| use_global_products(it).and_then(|()| use_mainland_code(it))),
         _ => return false,
     };
     (extras.currency, extras.no_accounts) = (Some("HKD"), true);
@@ -38,9 +38,8 @@ fn use_global_products(deployment: &Deployment) -> Result<(), Failure> {
     deployment.configure("product = \"", "product = \"global-")
 }
 
-fn use_mainland_codes(deployment: &Deployment) -> Result<(), Failure> {
-    let keys = deployment.read(KEYS)?.replacen("NOT_FOUND", "ORDER_NOT_EXIST", 1);
-    deployment.write(KEYS, &keys.replacen("NOT_FOUND", "RESOURCE_NOT_EXISTS", 1))
+fn use_mainland_code(deployment: &Deployment) -> Result<(), Failure> {
+    deployment.write(KEYS, &deployment.read(KEYS)?.replacen("NOT_FOUND", "RESOURCE_NOT_EXISTS", 1))
 }
 
 pub(in super::super) async fn assign_accounts(stage: &Stage) -> Result<(), Failure> {

@@ -166,8 +166,8 @@ fn a_near_expiry_is_raised_to_a_minute() {
 #[test]
 fn the_readings_differ_about_absence() {
     let readings = [
-        ("unlike", ["NOT_FOUND", "NOT_FOUND"], 204, 1..20),
-        ("alike", ["ORDER_NOT_EXIST", "RESOURCE_NOT_EXISTS"], 404, 0..1),
+        ("unlike", ["ORDERNOTEXIST", "NOT_FOUND"], 204, 1..20),
+        ("alike", ["ORDERNOTEXIST", "RESOURCE_NOT_EXISTS"], 404, 0..1),
     ];
     for (reading, codes, reversal, blocked) in readings {
         let mut sim = abroad(&format!("--global-reading={reading}"));
@@ -182,8 +182,21 @@ fn the_readings_differ_about_absence() {
 }
 
 #[test]
-fn the_readings_differ_a_hundredfold_about_the_yen() {
+fn the_readings_differ_a_hundredfold_about_the_won_but_not_the_yen() {
     use crate::wechatpay::global::{GlobalTerms, Reading};
-    let fen = |reading| GlobalTerms { currency: "JPY".into(), reading }.to_fen(10_000);
-    assert_eq!([Reading::Unlike, Reading::Alike].map(fen), [47_800, 478]);
+    for (currency, expected) in [("KRW", [5_210, 52]), ("JPY", [47_800; 2])] {
+        let fen = |reading| GlobalTerms { currency: currency.into(), reading }.to_fen(10_000);
+        assert_eq!([Reading::Unlike, Reading::Alike].map(fen), expected);
+    }
+}
+
+#[test]
+fn low_funds_decline_a_barcode_whose_reversal_may_only_close_it() {
+    for (reading, reversed) in [("unlike", "CLOSED"), ("alike", "REVOKED")] {
+        let mut sim = abroad(&format!("--global-reading={reading} --decline=100%"));
+        assert_eq!(code(&sim.post(PAY, sim.global_body("till-1", "MICROPAY"))), (403, "NOTENOUGH"));
+        sim.advance(15 * SECOND);
+        assert_eq!(sim.global_cancel("till-1", "reverse").0, 204);
+        assert_eq!(sim.global_get("transactions/out-trade-no/till-1").1["trade_state"], reversed);
+    }
 }
