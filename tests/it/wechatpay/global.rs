@@ -31,7 +31,6 @@ impl World {
         deployment.settings("wechatpay.toml").unset("cert").unset("key").unset("client_ca");
         if reading == "alike" {
             let keys = deployment.settings(KEYS);
-            keys.set("order_not_found", "ORDER_NOT_EXIST");
             keys.set("refund_not_found", "RESOURCE_NOT_EXISTS");
             // The last account uses WeChat Pay's public key.
             let id = keys.get("accounts[0].platform[0].id");
@@ -184,12 +183,24 @@ fn every_kind_is_paid_refunded_and_cancelled_where_the_api_is_like_the_mainlands
 #[test]
 fn check_warns_of_an_unset_code_and_try_prints_it() {
     let world = World::new("alike");
-    world.deployment.settings(KEYS).unset("order_not_found");
-    assert!(tests::text(&world.deployment.check(1)).contains("order_not_found"));
+    world.deployment.settings(KEYS).unset("refund_not_found");
+    let checked = tests::text(&world.deployment.check(1));
+    assert!(checked.contains("refund_not_found") && !checked.contains("order_not_found"));
     let account = world.wallet.simulator().text("accounts[2].mchid");
     let tried =
         tests::text(&world.deployment.run(&format!("try global-order --account {account}")));
-    assert!(tried.contains("order_not_found = \"ORDER_NOT_EXIST\""), "{tried}");
+    assert!(tried.contains("refund_not_found = \"RESOURCE_NOT_EXISTS\""), "{tried}");
+    assert!(!tried.contains("order_not_found"), "{tried}");
+}
+
+#[test]
+fn low_funds_decline_a_barcode_without_a_reversal() {
+    let world = World::new("unlike");
+    let _site = world.serve();
+    world.replan("--decline=100%");
+    world.pay("M000001/poor", "MICROPAY", "HKD");
+    assert_eq!(world.caller.ends("M000001/poor", "FAILED")["reason"], "INSUFFICIENT_FUNDS");
+    assert_eq!(world.count("cancel", "REVOKED"), 0);
 }
 
 #[test]

@@ -155,7 +155,7 @@ fn settings_that_would_need_a_guess_are_rejected() {
     }
     let unset =
         |product, shared| unset_not_found_codes(&*load(product, shared, "").unwrap().adapter);
-    assert_eq!(unset(&GLOBAL_ORDER, "order_not_found = 'NOT_FOUND'"), ["refund_not_found"]);
+    assert_eq!(unset(&GLOBAL_ORDER, ""), ["refund_not_found"]);
     assert!(unset(&GLOBAL_ORDER, CODES).is_empty() && unset(&ORDER, "").is_empty());
 }
 
@@ -313,9 +313,12 @@ fn a_refund_is_only_accepted_until_a_query_reports_its_status() {
 #[test]
 fn only_listed_and_configured_codes_decide() {
     let (unset, set) = (global(&GLOBAL_BARCODE, ""), global(&GLOBAL_BARCODE, CODES));
-    let cases: [(_, _, _, _, ChannelStatus); 14] = [
+    let cases: [(_, _, _, _, ChannelStatus); 22] = [
         (&set, kind::CHARGE, 400, "AUTH_CODE_INVALID", Declined),
-        (&set, kind::CHARGE, 403, "NOTENOUGH", Unavailable),
+        (&set, kind::CHARGE, 400, "AUTHCODE_INVALID", Declined),
+        (&set, kind::CHARGE, 400, "AUTHCODEEXPIRE", Declined),
+        (&set, kind::CHARGE, 403, "NOTENOUGH", Declined),
+        (&set, kind::QUERY, 403, "NOTENOUGH", Unavailable),
         (&set, kind::CHARGE, 429, "FREQUENCY_LIMITED", Unavailable),
         (&set, kind::CHARGE, 404, "NO_ORDER", Unavailable),
         (&set, kind::REFUND, 400, "TRADE_OVERDUE", Declined),
@@ -326,7 +329,12 @@ fn only_listed_and_configured_codes_decide() {
         (&set, kind::QUERY, 404, "NO_REFUND", Unavailable),
         (&set, kind::QUERY_REFUND, 404, "NO_REFUND", NotFound),
         (&set, kind::QUERY_REFUND, 404, "NO_ORDER", Unavailable),
-        (&unset, kind::QUERY, 404, "ORDER_NOT_EXIST", Unavailable),
+        (&set, kind::QUERY, 404, "ORDERNOTEXIST", Unavailable),
+        (&unset, kind::QUERY, 404, "ORDERNOTEXIST", NotFound),
+        (&unset, kind::QUERY, 404, "ORDER_NOT_EXIST", NotFound),
+        (&unset, kind::QUERY, 500, "ORDERNOTEXIST", Unavailable),
+        (&unset, kind::REVERSE, 404, "ORDERNOTEXIST", Unavailable),
+        (&unset, kind::QUERY_REFUND, 404, "ORDERNOTEXIST", Unavailable),
         (&unset, kind::QUERY_REFUND, 404, "RESOURCE_NOT_EXISTS", Unavailable),
     ];
     for (adapter, kind, status, code, expected) in cases {
@@ -344,7 +352,7 @@ fn a_query_shows_that_a_known_barcode_payment_is_revoked() {
     for (kind, state, expected) in [
         (kind::QUERY, "USERPAYING", (Unavailable, Evidence::FOUND)),
         (kind::QUERY, "REVOKED", (Reversed, Evidence::REVOKED)),
-        (kind::QUERY, "CLOSED", (Reversed, 0)),
+        (kind::QUERY, "CLOSED", (Reversed, Evidence::REVOKED)),
         (kind::CHARGE, "REVOKED", (Reversed, 0)),
         (kind::QUERY, "UNLISTED", (Unavailable, 0)),
     ] {

@@ -106,17 +106,30 @@ fn a_failure_counts_after_three_reversals_that_need_no_retry() {
     assert_eq!(world.view("a").state, OrderState::Failed);
 }
 
-/// The global API's "not found" is an unlisted code until operators set it, and restart the site.
+fn global_barcodes() -> World {
+    let times = ChannelConfig {
+        max_msg_life_us: 120 * SECOND,
+        manual_after_us: 600 * SECOND,
+        ..provider(1)
+    };
+    world_with(vec![times.under_contract("wechatpay", &GLOBAL_BARCODE.contract, String::new())])
+}
+
+#[test]
+fn not_found_waits_out_a_late_global_charge() {
+    let world = &mut global_barcodes();
+    world.pay_until_sent("a", 100);
+    play(world, 235, (ChannelStatus::NotFound, 0), NOTHING);
+    assert_eq!(world.view("a").state, OrderState::Processing);
+    play(world, 120, (ChannelStatus::NotFound, 0), NOTHING);
+    assert_eq!(world.view("a").state, OrderState::Failed);
+}
+
+/// An account's "not found" may be an unlisted code until operators set it, and restart the site.
 #[test]
 fn a_lost_global_charge_stays_open_until_its_absence_counts() {
     for (unlisted_s, state) in [(400, OrderState::Processing), (900, OrderState::Manual)] {
-        let times = ChannelConfig {
-            max_msg_life_us: 120 * SECOND,
-            manual_after_us: 600 * SECOND,
-            ..provider(1)
-        };
-        let channel = times.under_contract("wechatpay", &GLOBAL_BARCODE.contract, String::new());
-        let world = &mut world_with(vec![channel]);
+        let world = &mut global_barcodes();
         world.pay_until_sent("a", 100);
         let unlisted = |world: &mut World, send: &Send| {
             world.evidence(send.operation, Evidence::Inconclusive { code: short("NOT_FOUND") });
