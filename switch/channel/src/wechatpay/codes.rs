@@ -194,8 +194,11 @@ pub(super) const REVERSE: Table = &[];
 /// are only the codes that its guide and samples show. The mainland's, even [`ANY`], do not apply.
 const GLOBAL_CHARGE: Table = &[
     ("APPIDMCHIDNOTMATCH", Declined(ChannelDeclined)),
+    // The guide does not show this code, but an expired barcode cannot be charged.
+    ("AUTHCODEEXPIRE", Declined(PayerInvalid)),
     ("AUTHCODEINVALID", Declined(PayerInvalid)),
     ("INVALIDREQUEST", Declined(ChannelDeclined)),
+    ("NOTENOUGH", Declined(InsufficientFunds)),
     ("OPENIDNOTEXIST", Declined(PayerInvalid)),
     ("ORDERPAID", InDoubt),
     ("PARAMERROR", Declined(ChannelDeclined)),
@@ -206,6 +209,7 @@ const GLOBAL_CHARGE: Table = &[
 /// As [`GLOBAL_CHARGE`], for a refund.
 const GLOBAL_REFUND: Table = &[
     ("APPIDMCHIDNOTMATCH", Declined(ChannelDeclined)),
+    ("BIZERRNEEDRETRY", InDoubt),
     ("INVALIDREQUEST", Declined(ChannelDeclined)),
     ("NOTENOUGH", LowBalance),
     ("PARAMERROR", Declined(ChannelDeclined)),

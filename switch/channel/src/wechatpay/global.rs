@@ -65,7 +65,10 @@ pub(crate) fn check_sale(
     Ok(())
 }
 
-/// The error codes that mean "not found". WeChat Pay publishes none, so the keys file names them.
+/// The code with which WeChat Pay's guide reports an unknown order. It gives none for a refund.
+const ORDER_NOT_FOUND: &str = "ORDERNOTEXIST";
+
+/// The error codes that mean "not found", as the keys file names them.
 #[derive(Clone, Default)]
 pub(super) struct NotFoundCodes {
     pub(super) order: Option<String>,
@@ -74,7 +77,11 @@ pub(super) struct NotFoundCodes {
 
 impl NotFoundCodes {
     fn settings(&self) -> [(&'static str, Option<&str>); 2] {
-        [("order_not_found", self.order.as_deref()), ("refund_not_found", self.refund.as_deref())]
+        [("order_not_found", Some(self.order())), ("refund_not_found", self.refund.as_deref())]
+    }
+
+    fn order(&self) -> &str {
+        self.order.as_deref().unwrap_or(ORDER_NOT_FOUND)
     }
 
     /// Rejects a code that WeChat Pay could also return for an order or refund that exists.
@@ -88,11 +95,11 @@ impl NotFoundCodes {
     /// Whether this response to a request of this kind proves absence.
     pub(super) fn matches(&self, request_kind: u8, status: u16, code: &str) -> bool {
         let known = match request_kind {
-            kind::QUERY => &self.order,
-            kind::QUERY_REFUND => &self.refund,
-            _ => &None,
+            kind::QUERY => Some(self.order()),
+            kind::QUERY_REFUND => self.refund.as_deref(),
+            _ => None,
         };
-        status < 500 && known.as_deref() == Some(code)
+        status < 500 && known.is_some_and(|it| it.replace('_', "") == code.replace('_', ""))
     }
 }
 

@@ -5,7 +5,7 @@
 
 use super::Merchant;
 use super::codes::{self, Meaning};
-use super::global::NotFoundCodes;
+use super::global::{GLOBAL_BARCODE, NotFoundCodes};
 use super::request::{CURRENCY, Flow, choose_flow};
 use super::{sharing, v2};
 use crate::keys::SigningKey;
@@ -219,10 +219,12 @@ impl SentRequest<'_> {
                 let outcome = paid
                     .outcome(self.product, is_known.then_some(request.currency))
                     .filter(|_| ours && paid.of.matches(&self.merchant))?;
+                // Abroad, the reversal of a failed barcode payment closes it.
+                let is_reversed = paid.trade_state == "REVOKED"
+                    || paid.trade_state == "CLOSED" && *self.product == GLOBAL_BARCODE;
                 // Only a product without a fence needs to tell a reversal from a close.
-                let is_revoked = request.kind == kind::QUERY
-                    && paid.trade_state == "REVOKED"
-                    && !self.product.contract.fences;
+                let is_revoked =
+                    request.kind == kind::QUERY && is_reversed && !self.product.contract.fences;
                 let total = paid.amount.filter(|_| self.call.is_restore_query());
                 Some(ProviderReply {
                     amount: total.map_or(outcome.amount, |it| it.total),
