@@ -193,12 +193,13 @@ fn charges_have_only_the_fields_that_the_global_api_defines() {
 }
 
 #[test]
-fn a_sale_needs_two_decimals_an_mcc_and_for_h5_a_location() {
+fn a_sale_needs_a_known_unit_an_mcc_and_for_h5_a_location() {
     let (kept, bare) = (content("", "", &[]), store("Tea", ""));
     let adapter = global(&GLOBAL_ORDER, "");
     for (code, store, method, expected) in [
         (b"CNY", Some(&bare), Method::QrCode, None),
-        (b"JPY", Some(&bare), Method::QrCode, Some("currency")),
+        (b"JPY", Some(&bare), Method::QrCode, None),
+        (b"KRW", Some(&bare), Method::QrCode, Some("currency")),
         (b"KWD", Some(&bare), Method::QrCode, Some("currency")),
         (b"XXX", Some(&bare), Method::QrCode, Some("currency")),
         (b"HKD", None, Method::QrCode, Some("mch_id")),
@@ -217,6 +218,15 @@ fn a_sale_needs_two_decimals_an_mcc_and_for_h5_a_location() {
     for call in [frozen, hkd(kind::FINISH)] {
         assert!(adapter.request(&call, NOW, &[0; 16]).is_err(), "no profit sharing");
     }
+}
+
+#[test]
+fn an_amount_in_yen_is_sent_unscaled() {
+    let (kept, store) = (content("", "", &[]), store("Tea", ""));
+    let payer = Some(payer(Method::QrCode, Scene::Web, &kept));
+    let mut call = ProviderCall { payer, store: Some(&store), ..call_of(kind::CHARGE) };
+    call.request.currency = currency(b"JPY");
+    assert_eq!(sent(&GLOBAL_ORDER, &call).1["amount"], json!({"total": 100, "currency": "JPY"}));
 }
 
 #[test]
@@ -342,7 +352,7 @@ fn only_listed_and_configured_codes_decide() {
         assert_eq!((it.status, it.unprocessed), (expected, false), "{kind} {code}");
     }
     let low = reply(&*set, &hkd(kind::REFUND), 403, &json!({"code": "NOT_ENOUGH"}));
-    assert!(low.unprocessed && low.advice.is_some());
+    assert!(low.unprocessed && low.advice.unwrap().contains("a top-up does not help"));
 }
 
 /// Without this detail, every reversal would wait until no charge can be in transit.
@@ -362,13 +372,14 @@ fn a_query_shows_that_a_known_barcode_payment_is_revoked() {
     }
 }
 
-fn callback(original_type: &str, content: &Value) -> Result<crate::Callback, crate::Unverified> {
+/// Reads a callback that has no `original_type`.
+fn callback(event_type: &str, content: &Value) -> Result<crate::Callback, crate::Unverified> {
     let key = UnboundKey::new(&AES_256_GCM, text(&vectors(), "apiv3_key").as_bytes()).unwrap();
     let (nonce, mut sealed) = ("0123456789ab", content.to_string().into_bytes());
     let once = Nonce::try_assume_unique_for_key(nonce.as_bytes()).unwrap();
     LessSafeKey::new(key).seal_in_place_append_tag(once, Aad::empty(), &mut sealed).unwrap();
-    let body = json!({"resource": {
-        "original_type": original_type, "algorithm": "AEAD_AES_256_GCM", "nonce": nonce,
+    let body = json!({"event_type": event_type, "resource": {
+        "algorithm": "AEAD_AES_256_GCM", "nonce": nonce,
         "ciphertext": data_encoding::BASE64.encode(&sealed),
     }});
     Recorded::signed(200, &body.to_string()).view(|it| global(&GLOBAL_ORDER, "").callback(it, NOW))
@@ -384,7 +395,7 @@ fn a_payment_callback_needs_its_currency_and_a_listed_state() {
     let with = |name: &str, value: Value| {
         let mut content = paid.clone();
         content[name] = value;
-        callback("transaction", &content)
+        callback("TRANSACTION.SUCCESS", &content)
     };
     for name in ["id", "transaction_id"] {
         let crate::Callback { account, outcome: it, .. } = with(name, "42".into()).unwrap();
@@ -401,6 +412,7 @@ fn a_payment_callback_needs_its_currency_and_a_listed_state() {
     ] {
         assert_eq!(with(name, value).err(), Some(crate::Unverified::Unreadable), "{name}");
     }
+    assert_eq!(callback("PAPAY.SIGN", &paid).err(), Some(crate::Unverified::Unreadable));
 }
 
 #[test]
@@ -418,7 +430,7 @@ fn a_refund_callback_needs_a_listed_status() {
             "refund_id": "50", "refund_status": status,
             "amount": {"refund": 30, "currency": "HKD", "payer_refund": 27, "payer_currency": "CNY"},
         });
-        let outcome = callback("refund", &content).ok().map(|it| it.outcome);
+        let outcome = callback("REFUND.SUCCESS", &content).ok().map(|it| it.outcome);
         assert_eq!(outcome.map(|it| (it.status, it.amount)), expected, "{status}");
     }
 }

@@ -77,7 +77,7 @@ fn a_payment_in_yuan_goes_to_the_api_of_its_account() {
 }
 
 #[test]
-fn a_global_account_needs_a_profile_and_a_currency_with_two_decimals() {
+fn a_global_account_needs_a_profile_and_a_currency_with_a_known_unit() {
     let mut world = both_apis();
     mark_keys_for(&mut world, 2, true);
     assert_eq!(start(&mut world, "a", 100, None).err(), Some(Code::InvalidField));
@@ -86,7 +86,7 @@ fn a_global_account_needs_a_profile_and_a_currency_with_two_decimals() {
     put_profile(&mut world, Owner::Shard(0), "").unwrap();
     assert_eq!(start(&mut world, "b", 100, None).unwrap().channel, 2);
 
-    let currency = Currency::new(*b"JPY").unwrap();
+    let currency = Currency::new(*b"KRW").unwrap();
     let pay = PayInput { currency, scene: Scene::Web, ..world.pay_input("c", 100) };
     world.feed(Input::Pay(pay));
     assert_eq!(world.order_reply(pay.origin.waiter.correlation).unwrap().code, Code::InvalidField);
