@@ -6,6 +6,9 @@ pub const TOP_UP: &str = "the merchant's balance at the provider is too low for 
 /// As [`TOP_UP`], for a payment whose money is frozen for sharing.
 pub const UNFREEZE: &str = "the merchant's free balance at the provider is too low for the refund: \
     finish the payment's sharing, or top it up; the request is retried automatically";
+/// As [`TOP_UP`], at a provider that pays refunds only from new sales.
+pub const AWAIT_SALES: &str = "the merchant's sales today are too small for the refund, and a \
+    top-up does not help: the request is retried automatically until new sales cover it";
 /// The provider has declined a refund for the merchant's balance.
 pub const TOP_UP_AND_REPEAT: &str = "the merchant's balance at the provider was too low for the \
     refund: top it up, then request the refund again with a new out_refund_no";

@@ -9,8 +9,19 @@ use serde::Deserialize;
 
 #[derive(Deserialize)]
 struct Event<'a> {
+    event_type: Option<String>,
     #[serde(borrow)]
     resource: Sealed<'a>,
+}
+
+impl Event<'_> {
+    /// Returns the type of the encrypted resource. The global API may name only the event.
+    fn resource_type(&self) -> Option<&str> {
+        self.resource.original_type.as_deref().or_else(|| match self.event_type.as_deref()? {
+            "TRANSACTION.SUCCESS" => Some("transaction"),
+            other => other.starts_with("REFUND.").then_some("refund"),
+        })
+    }
 }
 
 /// Builds the reply to a callback, which WeChat Pay repeats until it gets status 200 or 204.
@@ -50,7 +61,7 @@ fn decrypt(product: &Product, account: &Account, body: &[u8]) -> Result<Callback
     let text = event.resource.open(&account.seal).ok_or(Unverified::Undecryptable)?;
     let parse_id = |text: &str| ChannelNo::parse(text.as_bytes()).map_err(|_| unreadable);
     let merchant = Merchant { mchid: &account.mchid, sub_mchid: None, sub_appid: None, appid: "" };
-    match event.resource.original_type.as_deref() {
+    match event.resource_type() {
         Some("transaction") => {
             let paid: Transaction<'_> = serde_json::from_slice(&text).map_err(|_| unreadable)?;
             if !paid.of.matches(&merchant) {

@@ -51,9 +51,11 @@ pub(crate) fn check_sale(
     store: Option<StoreProfile<&str>>,
     payer: Option<&PayerDetails<'_>>,
 ) -> Result<(), &'static str> {
-    // A wrong guess at the unit of the yen would charge a hundredfold.
-    if currency.exponent() != Some(2) {
-        return Err("currency: WeChat Pay's unit is known only for currencies with two decimals");
+    // A wrong guess at another unit, such as that of the won, would charge a hundredfold.
+    if currency.exponent() != Some(2) && currency.as_str() != "JPY" {
+        return Err(
+            "currency: WeChat Pay's unit is known only for JPY and currencies with two decimals",
+        );
     }
     let store = store.filter(|it| !it.mcc.is_empty()).ok_or(NO_MCC)?;
     let is_h5 = payer.is_some_and(|it| choose_flow(&GLOBAL_ORDER, it) == Ok(Flow::H5));

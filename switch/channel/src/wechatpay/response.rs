@@ -20,7 +20,7 @@ use protocol::money::Currency;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::borrow::Cow;
-use switch_contract::advice::TOP_UP;
+use switch_contract::advice::{AWAIT_SALES, TOP_UP};
 use switch_contract::{Discount, Evidence};
 
 /// The HTTP status with which WeChat Pay throttles requests.
@@ -475,7 +475,8 @@ impl SentRequest<'_> {
             Meaning::NotFound => ProviderReply { status: ChannelStatus::NotFound, ..inconclusive },
             Meaning::NotYet => ProviderReply { unprocessed, ..inconclusive },
             Meaning::LowBalance => {
-                ProviderReply { unprocessed, advice: Some(TOP_UP), ..inconclusive }
+                let advice = if self.product.is_global() { AWAIT_SALES } else { TOP_UP };
+                ProviderReply { unprocessed, advice: Some(advice), ..inconclusive }
             }
             Meaning::Throttled => ProviderReply { unprocessed, throttled: true, ..inconclusive },
             Meaning::InDoubt => ProviderReply { throttled: status == TOO_MANY, ..inconclusive },

@@ -12,7 +12,7 @@ use protocol::id::{ChannelNo, MchId, OutRefundNo, OutTradeNo, ShortText, Transac
 use protocol::message::{Authorised, ExecutesBy, Moved, OrderRef, OrderReply, RefundReply, kind};
 use protocol::money::Currency;
 use std::sync::Arc;
-use switch_contract::advice::{TOP_UP, TOP_UP_AND_REPEAT, UNFREEZE};
+use switch_contract::advice::{AWAIT_SALES, TOP_UP, TOP_UP_AND_REPEAT, UNFREEZE};
 
 /// The statistics of one shard's engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -340,7 +340,7 @@ impl Engine {
         let is_wallet = self.state.orders[refund.sequence].method != Method::Card;
         match (refund.state, refund.reason) {
             (RefundState::Processing, _) => match self.leader.resolver.progress(refund.live.case) {
-                Progress::Stuck(advice @ (TOP_UP | UNFREEZE)) => Some(advice),
+                Progress::Stuck(advice @ (TOP_UP | UNFREEZE | AWAIT_SALES)) => Some(advice),
                 _ => None,
             },
             (RefundState::Failed, Reason::InsufficientFunds) => {

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::Progress;
-use switch_contract::advice::{TOP_UP, TOP_UP_AND_REPEAT, UNFREEZE};
+use switch_contract::advice::{AWAIT_SALES, TOP_UP, TOP_UP_AND_REPEAT, UNFREEZE};
 
 const BUSY: Evidence = Evidence::RetryLater { advice: None };
 const LOW_BALANCE: Evidence = Evidence::RetryLater { advice: Some("top up") };
@@ -108,7 +108,11 @@ fn queried_detail(world: &mut World) -> Option<String> {
 
 #[test]
 fn every_response_reports_a_low_balance_until_the_refund_is_accepted() {
-    for (advice, end) in [(TOP_UP, ChannelStatus::Pending), (UNFREEZE, ChannelStatus::Success)] {
+    for (advice, end) in [
+        (TOP_UP, ChannelStatus::Pending),
+        (UNFREEZE, ChannelStatus::Success),
+        (AWAIT_SALES, ChannelStatus::Pending),
+    ] {
         let world = &mut world_with(vec![provider(1)]);
         world.paid("a", 100);
         let first = world.refund("a", "r", 40);
