@@ -7,6 +7,7 @@ mod alipay;
 mod alipay_clients;
 mod backup;
 mod bad_input;
+mod biller;
 mod bills;
 mod books;
 mod browser;
