@@ -204,6 +204,22 @@ fn low_funds_decline_a_barcode_without_a_reversal() {
 }
 
 #[test]
+fn a_failed_refund_is_repeated_without_a_code_for_not_found() {
+    let world = World::new("unlike");
+    world.deployment.settings(KEYS).unset("refund_not_found");
+    let _site = world.serve();
+    world.pay("M000001/tea", "MICROPAY", "HKD");
+    world.caller.ends("M000001/tea", "PAID");
+    world.replan("--follow-up-code=BIZERR_NEED_RETRY");
+    let refund = "M000001/tea/refunds/r";
+    world.caller.impatient().put(refund, &json!({ "amount": 250, "currency": "HKD" }));
+    world.caller.until(refund, |it| it["channel_ref"] == "BIZERR_NEED_RETRY");
+    world.replan("");
+    world.caller.ends(refund, "SUCCESS");
+    assert_eq!(world.count("refund", "SUCCESS"), 1);
+}
+
+#[test]
 #[ignore = "needs Maven: .ci/run tests"]
 fn wechat_pays_java_sdk_verifies_every_call() {
     let world = World::new("unlike");

@@ -1,11 +1,11 @@
 //! Tests of WeChat Pay's API v2 and global API, which have no fence: a charge can succeed after its
 //! reversal.
 
-use super::adapters::{provider, world_with};
+use super::adapters::{next, provider, world_with};
 use super::*;
 use crate::output::Send;
 use protocol::channel::ChannelStatus::{self, Declined, Reversed, Success, Unavailable};
-use protocol::code::OrderState;
+use protocol::code::{OrderState, Reason, RefundState};
 use switch_channel::wechatpay::{BARCODE_V2, GLOBAL_BARCODE};
 
 /// A status and its detail. The constants below, except `NOTHING`, are WeChat Pay's trade states.
@@ -131,16 +131,62 @@ fn a_lost_global_charge_stays_open_until_its_absence_counts() {
     for (unlisted_s, state) in [(400, OrderState::Processing), (900, OrderState::Manual)] {
         let world = &mut global_barcodes();
         world.pay_until_sent("a", 100);
-        let unlisted = |world: &mut World, send: &Send| {
-            world.evidence(send.operation, Evidence::Inconclusive { code: short("NOT_FOUND") });
-        };
-        serve(world, unlisted_s, unlisted);
+        serve(world, unlisted_s, respond_unlisted);
         assert_eq!(world.view("a").state, state);
         world.crash_at(world.log.len());
         serve(world, 600, |world, send| match send.operation.operation {
             Operation::Query => world.respond(send, ChannelStatus::NotFound),
-            _ => unlisted(world, send),
+            _ => respond_unlisted(world, send),
         });
         assert!(matches!(world.view("a").state, OrderState::Failed | OrderState::Closed));
+    }
+}
+
+/// Returns a global refund whose first request has failed.
+fn failed_refund() -> (World, Send) {
+    let mut world = global_barcodes();
+    world.paid("a", 100);
+    world.refund("a", "r", 40);
+    world.run_until_idle();
+    let first = world.sent(Operation::FollowUp);
+    world.respond(&first, Unavailable);
+    (world, first)
+}
+
+fn respond_unlisted(world: &mut World, send: &Send) {
+    world.evidence(send.operation, Evidence::Inconclusive { code: short("NOT_FOUND") });
+}
+
+#[test]
+fn a_global_refund_is_repeated_unchanged_until_it_is_accepted() {
+    let (mut world, first) = failed_refund();
+    for status in [Unavailable, ChannelStatus::Pending] {
+        let query = next(&mut world, Operation::QueryFollowUp);
+        respond_unlisted(&mut world, &query);
+        let repeat = world.sent(Operation::FollowUp);
+        assert_eq!(repeat.request, first.request);
+        assert!(repeat.provider.as_ref().unwrap().may_be_retry, "a rejection must not fail it");
+        world.respond(&repeat, status);
+    }
+    let query = next(&mut world, Operation::QueryFollowUp);
+    respond_unlisted(&mut world, &query);
+    let query = next(&mut world, Operation::QueryFollowUp);
+    world.respond(&query, Success);
+    assert_eq!(world.view("a").refunded, 40);
+    world.assert_follower_agrees();
+}
+
+#[test]
+fn a_global_refund_whose_repeats_fail_or_are_rejected_becomes_manual() {
+    for (detail, expected) in [(0, 3), (Reason::ChannelDeclined.wire(), 1)] {
+        let (mut world, mut repeats) = (failed_refund().0, 0);
+        serve(&mut world, 3_000, |world, send| match send.operation.operation {
+            Operation::FollowUp => {
+                repeats += 1;
+                world.respond_as(send.operation, send, Unavailable, detail);
+            }
+            _ => respond_unlisted(world, send),
+        });
+        assert_eq!((world.query_refund("a", "r").state, repeats), (RefundState::Manual, expected));
     }
 }
