@@ -47,6 +47,9 @@ pub struct Rules {
     /// Whether a query may miss a refund that was paid out. A refund whose retry is rejected then
     /// becomes MANUAL, not FAILED.
     pub may_miss_refunds: bool,
+    /// Whether a refund that was never accepted is repeated after any query without a result,
+    /// because the provider's code for "not found" may be unknown.
+    pub repeats_unconfirmed_refunds: bool,
     /// Whether a query may miss a paid share. Its retry may also be rejected just because the first
     /// request was paid.
     pub may_miss_shares: bool,
@@ -87,6 +90,7 @@ impl Rules {
         rejected_repeat_counts: false,
         hides_rejected_reversals: false,
         may_miss_refunds: false,
+        repeats_unconfirmed_refunds: false,
         may_miss_shares: false,
         first_query_waits: false,
         may_fail_over: true,

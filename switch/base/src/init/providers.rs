@@ -16,8 +16,7 @@ currencies = { EUR = 978, USD = 840 }
 refunds = "request"                 # "advice" only if a repeated advice is booked once
 vault = { access = "https://FILL_IN", cert = "channels/vault.pem", key = "channels/vault.key" }"#;
 const GLOBAL_ENTRY: &str = r#"access = ["https://apihk.mch.weixin.qq.com"]"#;
-const GLOBAL_KEYS: &str = r#"# `payswitch try` prints these two codes (docs/providers/wechatpay-global.md).
-# order_not_found = ""
+const GLOBAL_KEYS: &str = r#"# `payswitch try` prints this code (docs/providers/wechatpay-global.md).
 # refund_not_found = ""
 
 [[accounts]]

@@ -92,6 +92,7 @@ pub static BARCODE: Product = Product {
             rejected_repeat_counts: true,
             hides_rejected_reversals: false,
             may_miss_refunds: false,
+            repeats_unconfirmed_refunds: false,
             may_miss_shares: true,
             first_query_waits: true,
             may_fail_over: false,

@@ -79,6 +79,7 @@ pub static ORDER: Product = Product {
             rejected_repeat_counts: false,
             hides_rejected_reversals: false,
             may_miss_refunds: false,
+            repeats_unconfirmed_refunds: false,
             may_miss_shares: false,
             first_query_waits: true,
             may_fail_over: true,

@@ -73,6 +73,7 @@ pub static PURCHASE: Product = Product {
             rejected_repeat_counts: false,
             hides_rejected_reversals: false,
             may_miss_refunds: false,
+            repeats_unconfirmed_refunds: false,
             may_miss_shares: false,
             first_query_waits: false,
             may_fail_over: false,

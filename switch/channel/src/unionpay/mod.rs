@@ -83,6 +83,7 @@ pub static BARCODE: Product = Product {
             rejected_repeat_counts: true,
             hides_rejected_reversals: true,
             may_miss_refunds: true,
+            repeats_unconfirmed_refunds: false,
             may_miss_shares: false,
             first_query_waits: true,
             may_fail_over: false,

@@ -17,6 +17,7 @@ pub static GLOBAL_BARCODE: Product = Product {
         max_msg_life_ms: 120_000,
         rules: Rules {
             refund_spacing_us: GLOBAL_ORDER.contract.rules.refund_spacing_us,
+            repeats_unconfirmed_refunds: true,
             ..BARCODE.contract.rules
         },
         ..GLOBAL_ORDER.contract
@@ -35,6 +36,7 @@ pub static GLOBAL_ORDER: Product = Product {
         rules: Rules {
             reverse_not_before_us: 300_000_000,
             refund_spacing_us: 60_000_000,
+            repeats_unconfirmed_refunds: true,
             ..ORDER.contract.rules
         },
         ..ORDER.contract
@@ -78,17 +80,14 @@ pub(super) struct NotFoundCodes {
 }
 
 impl NotFoundCodes {
-    fn settings(&self) -> [(&'static str, Option<&str>); 2] {
-        [("order_not_found", Some(self.order())), ("refund_not_found", self.refund.as_deref())]
-    }
-
     fn order(&self) -> &str {
         self.order.as_deref().unwrap_or(ORDER_NOT_FOUND)
     }
 
     /// Rejects a code that WeChat Pay could also return for an order or refund that exists.
     pub(super) fn check(&self) -> Result<(), String> {
-        let mut set = self.settings().into_iter().filter_map(|(key, code)| Some((key, code?)));
+        let settings = [("order_not_found", &self.order), ("refund_not_found", &self.refund)];
+        let mut set = settings.into_iter().filter_map(|(key, code)| Some((key, code.as_deref()?)));
         set.find(|(_, code)| !may_mean_not_found(code)).map_or(Ok(()), |(key, code)| {
             Err(format!("{key}: {code:?} cannot mean \"not found\"; see `payswitch try`"))
         })
@@ -115,9 +114,8 @@ pub fn may_mean_not_found(code: &str) -> bool {
         && !(is_listed(kind::CHARGE) || is_listed(kind::REFUND))
 }
 
-/// Lists the "not found" settings that a global adapter lacks.
-pub fn unset_not_found_codes(adapter: &dyn crate::Adapter) -> Vec<&'static str> {
-    let global = adapter.downcast::<super::WechatPay>().filter(|it| it.product.is_global());
-    let settings = global.into_iter().flat_map(|it| it.not_found.settings());
-    settings.filter(|(_, code)| code.is_none()).map(|(key, _)| key).collect()
+/// Whether this is a global adapter without the setting `refund_not_found`.
+pub fn lacks_refund_not_found(adapter: &dyn crate::Adapter) -> bool {
+    let adapter = adapter.downcast::<super::WechatPay>();
+    adapter.is_some_and(|it| it.product.is_global() && it.not_found.refund.is_none())
 }

@@ -27,7 +27,7 @@ mod v2;
 
 pub use apps::{lacks_page_appid, page_apps, shared_appid};
 pub(crate) use global::check_sale;
-pub use global::{GLOBAL_BARCODE, GLOBAL_ORDER, may_mean_not_found, unset_not_found_codes};
+pub use global::{GLOBAL_BARCODE, GLOBAL_ORDER, lacks_refund_not_found, may_mean_not_found};
 pub use platform::PlatformKey;
 pub use recurring::{AGREEMENT, SIGN_ORDER};
 pub use request::certificates_request;
@@ -139,6 +139,7 @@ pub static ORDER: Product = Product {
             rejected_repeat_counts: true,
             hides_rejected_reversals: false,
             may_miss_refunds: false,
+            repeats_unconfirmed_refunds: false,
             may_miss_shares: false,
             first_query_waits: true,
             may_fail_over: true,

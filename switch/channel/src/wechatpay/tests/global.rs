@@ -153,10 +153,9 @@ fn settings_that_would_need_a_guess_are_rejected() {
         let error = load(&GLOBAL_ORDER, shared, own).err().unwrap().message;
         assert!(error.contains(expected), "{error}");
     }
-    let unset =
-        |product, shared| unset_not_found_codes(&*load(product, shared, "").unwrap().adapter);
-    assert_eq!(unset(&GLOBAL_ORDER, ""), ["refund_not_found"]);
-    assert!(unset(&GLOBAL_ORDER, CODES).is_empty() && unset(&ORDER, "").is_empty());
+    let lacks =
+        |product, shared| lacks_refund_not_found(&*load(product, shared, "").unwrap().adapter);
+    assert!(lacks(&GLOBAL_ORDER, "") && !lacks(&GLOBAL_ORDER, CODES) && !lacks(&ORDER, ""));
 }
 
 #[test]

@@ -541,6 +541,10 @@ impl Engine {
                 self.open_follow_up_case(slot, true, now.mono_us, now);
                 self.start_now(case, now, out);
             }
+            Class::Silent if !executes && kind.is_refund() && self.needs_repeat(case, evidence) => {
+                self.open_follow_up_case(slot, true, now.mono_us, now);
+                self.start_now(case, now, out);
+            }
             _ if matches!(evidence, Evidence::RetryLater { .. }) => {
                 self.retry_follow_up_later(case, evidence.advice(), now);
             }
@@ -551,6 +555,18 @@ impl Engine {
         }
         self.keep_follow_up_response(case, evidence);
         self.park_unsent_share(case, now, out);
+    }
+
+    /// Whether a query's response without a result calls for another copy of its refund. A rejected
+    /// copy ends the repeats, but proves nothing about the earlier ones.
+    fn needs_repeat(&self, case: u32, evidence: &Evidence) -> bool {
+        let open = self.leader.resolver.cases.get(case).filter(|open| !open.known);
+        matches!(
+            evidence,
+            Evidence::Inconclusive { .. }
+                | Evidence::Response { status: ChannelStatus::Unavailable, .. }
+        ) && open.is_some_and(|it| self.contract(it.channel).rules.repeats_unconfirmed_refunds)
+            && self.case_rejection(case).is_none()
     }
 
     /// Whether a response reopens a refund that is MANUAL for lack of a result. "Not found" does
