@@ -2,10 +2,10 @@
 //! (docs/internals/state-machine.md, C15).
 
 use super::driver::*;
-use crate::input::Input;
+use crate::input::{Input, PayInput};
 use crate::merchant::{Amounts, Limits, LimitsChange, Merchant, MerchantStatus, TEMPORARY_MAX};
 use protocol::channel::ChannelStatus;
-use protocol::code::{Code, OrderState};
+use protocol::code::{Code, Method, OrderState, Scene};
 use protocol::money::Currency;
 
 fn world(limits: Limits) -> World {
@@ -37,6 +37,40 @@ fn the_pay_rate_survives_a_restart_exactly() {
     assert_eq!(passed, 1000);
     assert_eq!(try_pay(&mut world, "d", 1).0, Code::Ok);
     assert_eq!(try_pay(&mut world, "e", 1), (Code::RateLimited, 1000));
+}
+
+fn try_renew(world: &mut World, order_id: &str, method: Method) -> (Code, u32) {
+    let content = &switch_contract::testing::content("token", "", &[]);
+    let pay = PayInput { method, scene: Scene::Recurring, content, ..world.pay_input(order_id, 1) };
+    world.feed(Input::Pay(pay));
+    let reply = world.order_reply(pay.origin.waiter.correlation);
+    reply.map_or((Code::Ok, 0), |reply| (reply.code, reply.retry_after_ms))
+}
+
+#[test]
+fn renewals_leave_half_of_the_burst_to_other_payments() {
+    for (burst, left, method) in
+        [(20, 10, Method::Wallet), (3, 1, Method::Card), (1, 0, Method::Wallet)]
+    {
+        let world = &mut world(Limits { pay_per_minute: 60, burst, ..limits() });
+        for at in left..burst {
+            assert_eq!(try_renew(world, &format!("r{at}"), method).0, Code::Ok);
+        }
+        assert_eq!(try_renew(world, "next", method), (Code::RateLimited, 1000));
+        for at in 0..left {
+            assert_eq!(try_pay(world, &format!("p{at}"), 1).0, Code::Ok);
+        }
+        assert_eq!(try_pay(world, "over", 1), (Code::RateLimited, 1000), "it is one limit");
+
+        // A restart takes a second, and the log rebuilds the limit.
+        world.run_until_idle();
+        world.crash_at(world.log.len());
+        if left > 0 {
+            assert_eq!(try_renew(world, "next", method), (Code::RateLimited, left * 1000));
+            world.jump(world.now.mono_us + u64::from(left) * SECOND);
+        }
+        assert_eq!(try_renew(world, "next", method).0, Code::Ok);
+    }
 }
 
 #[test]

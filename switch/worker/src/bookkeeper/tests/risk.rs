@@ -3,7 +3,7 @@
 //! as after a *backfill* of missing records from the history.
 
 use super::*;
-use crate::bookkeeper::risk::Source;
+use crate::bookkeeper::risk::{Recount, Source, Watcher};
 use crate::bookkeeper::watch::payment;
 use crate::engine::merchant::MerchantStatus;
 use crate::engine::testing::paid_with_status;
@@ -80,5 +80,26 @@ fn a_merchant_whose_status_forbids_payments_counts_as_suspended() {
         let engine = paid_with_status(status);
         let record = engine.book_record(engine.next_sequence() - 1, 0).unwrap();
         assert_eq!(payment(&engine, &record, Source::default()).unwrap().is_suspended, expected);
+    }
+}
+
+#[test]
+fn takings_and_night_skip_renewals_at_wallets() {
+    use protocol::code::Method::{Card, Wallet};
+    use protocol::code::Scene::{App, Recurring};
+    let engine = paid_with_status(MerchantStatus::Active);
+    for (method, scene, expected) in
+        [(Wallet, Recurring, (0, 0)), (Wallet, App, (1, 31)), (Card, Recurring, (1, 31))]
+    {
+        let record = engine.book_record(engine.next_sequence() - 1, 0).unwrap();
+        let record = BookRecord { method, scene, ..record };
+        let paid = payment(&engine, &record, Source::default()).unwrap();
+        let rules = toml::from_str("night.hours = [0, 24]").unwrap();
+        let mut watcher = Watcher::new(rules, 1, std::hash::RandomState::new());
+        let findings = (0..30).flat_map(|_| watcher.count_paid(0, &paid)).count();
+        watcher.advance_recount(0, &[paid], Recount { through: 0, next: None });
+        let means = watcher.means(paid.mch_id, paid.utc_offset_min, paid.at_ms);
+        let counted: u64 = means.iter().map(|it| it.count).sum();
+        assert_eq!((findings, counted), expected, "{method:?} {scene:?}");
     }
 }
