@@ -47,6 +47,7 @@ fn payment(merchant: usize) -> (u16, Payment) {
         mch_id,
         utc_offset_min: 0,
         is_suspended: false,
+        is_renewal: false,
         at_ms: 1_800_000_000_000,
         amount: 100,
         currency: Currency::new(*b"CNY").unwrap(),

@@ -17,7 +17,7 @@ use crate::output::{Outputs, Reply};
 use crate::payer::PayerDetails;
 use crate::settings::{Kind, codes};
 use crate::state::Gcra;
-use protocol::code::{Code, OrderState, Reason};
+use protocol::code::{Code, OrderState, Reason, Scene};
 use protocol::message::{Checkout, CheckoutRole, CodeTerms, Profile, Tags, WalletRoute};
 use protocol::money::Currency;
 use std::collections::BTreeMap;
@@ -193,7 +193,9 @@ impl Engine {
             let burst = limits.burst.max(limits.pay_per_minute);
             (usage.rates.entry((merchant, is_code)).or_default(), spare, burst)
         } else {
-            (&mut entry.admitted.pay, 0, limits.burst)
+            // A billing run can wait, and must not use up the limit of the merchant's tills.
+            let spare = if pay.scene == Scene::Recurring { limits.burst / 2 } else { 0 };
+            (&mut entry.admitted.pay, spare, limits.burst)
         };
         rate.check_leaving(spare, now.wall_us, limits.pay_per_minute, burst)?;
         Ok((rate, limits.pay_per_minute, burst))

@@ -56,6 +56,8 @@ pub struct Payment {
     pub utc_offset_min: i16,
     /// Whether the merchant is now suspended or dormant.
     pub is_suspended: bool,
+    /// Whether it charges an agreement at a wallet. Renewals come in bursts, at any hour.
+    pub is_renewal: bool,
     /// The log's timestamp of the payment's end, Unix milliseconds.
     pub at_ms: u64,
     /// What was paid, minor units.

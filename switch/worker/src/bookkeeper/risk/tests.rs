@@ -41,6 +41,7 @@ fn at(at_ms: u64, amount: u64) -> Payment {
         mch_id: mch(1),
         utc_offset_min: OFFSET_MIN,
         is_suspended: false,
+        is_renewal: false,
         at_ms,
         amount,
         currency: Currency::new(*b"CNY").unwrap(),

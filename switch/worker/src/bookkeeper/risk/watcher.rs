@@ -138,6 +138,7 @@ impl Watcher {
         let mut found = Vec::new();
         for (rule, mode) in Rule::ALL.into_iter().zip(modes).filter(|it| it.1 != Mode::Off) {
             let figures = match rule {
+                Rule::Takings | Rule::Night if payment.is_renewal => None,
                 // The rule was off earlier today, and a partial day would lower the mean.
                 Rule::Takings if profile.lacks_takings_of(day) => None,
                 Rule::Takings => {
@@ -180,7 +181,7 @@ impl Watcher {
 
     /// Adds payments of unread blocks to the means, and advances the recount to `reached`.
     pub fn advance_recount(&mut self, shard: u16, payments: &[Payment], reached: Recount) {
-        for payment in payments {
+        for payment in payments.iter().filter(|it| !it.is_renewal) {
             if self.rules.mode(Rule::Takings, Some(payment.mch_id)) != Mode::Off {
                 let profiles = &mut self.shard(shard).profiles;
                 profiles.entry(Mch(payment.mch_id)).or_default().add_takings(payment);
