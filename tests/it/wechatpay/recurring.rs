@@ -217,11 +217,11 @@ fn sign(world: &World) -> String {
     let agreement = world.caller.until(&path, |it| it["state"] == "ACTIVE");
     world.refund("join");
 
-    // The provider creates a second order of this payer, but without a contract. Nobody sees it.
-    world.replan(DAY_MS, "--payer-never=100%");
+    // A payer who has a contract under the plan still pays, but gets no second one.
     put(&world.caller, "twice", &with(world.charge_body("oAnna", AMOUNT), order));
-    assert_eq!(world.caller.ends("twice", "FAILED")["offer"], Value::Null);
-    world.replan(DAY_MS, "");
+    world.caller.ends("twice", "PAID");
+    world.refund("twice");
+    world.caller.until(&path.replace("join", "twice"), |it| it["state"] == "ABSENT");
     agreement["agreement_no"].as_str().unwrap().to_owned()
 }
 

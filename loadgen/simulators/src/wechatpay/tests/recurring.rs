@@ -307,7 +307,10 @@ fn a_payer_has_one_contract_per_plan_and_can_pay_without_signing() {
     assert_eq!(result(&sim.contract("1", "1001")), "-25");
     sim.advance(SECOND * 3 / 2);
     assert_eq!(result(&sim.contract("1", "1001")), "9");
-    assert_eq!([sim.sign_order("3", "1001", &[]), sim.sign_order("4", "9", &[])], ["FAIL"; 2]);
+    assert_eq!(
+        [sim.sign_order("3", "1001", &[]), sim.sign_order("4", "9", &[])],
+        ["SUCCESS", "FAIL"]
+    );
     assert_eq!(sim.sign_order("5", "1002", &[("total_fee", "400006")]), "SUCCESS");
     sim.advance(SECOND * 3);
     for (id, plan) in [("2", "1001"), ("3", "1001"), ("4", "9"), ("5", "1002")] {

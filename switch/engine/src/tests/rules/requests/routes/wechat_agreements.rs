@@ -207,12 +207,51 @@ fn a_signing_payment_goes_only_to_sign_channels_at_the_account_of_later_charges(
 fn a_missing_account_is_the_only_cause_that_a_signing_payment_is_told() {
     let mut world = routing(&[ALIPAY_ORDER, NATIVE, SIGN]);
     assign(&mut world, true, "wechatpay", "").unwrap();
-    let content = content("", "", &WECHAT_TERMS);
-    let (method, scene) = (Method::Wallet, Scene::App);
-    let pay = PayInput { method, scene, content: &content, ..world.pay_input("a", 100) };
+    let cause = cause(&mut world, SIGNING);
+    assert!(cause.contains("own account") && !cause.contains("; "), "{cause}");
+}
+
+/// Returns the explanation with which a payment is rejected.
+fn cause(world: &mut World, sale: Sale) -> String {
+    let content = content(sale.token, "", &[sale.terms, &[("wallets", sale.wallets)]].concat());
+    let (Sale { method, scene, .. }, currency) = (sale, Currency::new(*sale.currency).unwrap());
+    let pay = PayInput { method, scene, currency, content: &content, ..world.pay_input("a", 100) };
     world.feed(Input::Pay(pay));
-    let reply = format!("{:?}", world.take_reply(pay.origin.waiter.correlation));
-    assert!(reply.contains("own account") && !reply.contains("; "), "{reply}");
+    let reply = world.take_reply(pay.origin.waiter.correlation).unwrap();
+    reply.rare.and_then(|it| it.detail).map(|it| it.0).unwrap_or_default()
+}
+
+#[test]
+fn a_qr_code_cannot_sign_because_of_its_method() {
+    let (mut world, sale) =
+        (routing(&[ORDER_B, ALIPAY_ORDER]), Sale { terms: &WECHAT_TERMS, ..QR });
+    assert_eq!(world.routed(sale), invalid("method"));
+    assert_eq!(cause(&mut world, sale), "only a WALLET payment can sign an agreement");
+}
+
+#[test]
+fn a_renewal_is_told_that_its_account_is_global() {
+    let (mut world, mut filters) = (routing(&[CHARGE]), filters());
+    filters[usize::from(ORDER_B) - 1].sale_check = wechatpay::GLOBAL_ORDER.sale_check();
+    world.route(vec![rule(&[CHARGE, ALIPAY_CHARGE])], filters.into());
+    for set in ["wechatpay", "alipay"] {
+        assign(&mut world, true, set, "").unwrap();
+    }
+    for (wallets, is_named) in [("", true), ("wechatpay", true), ("alipay", false)] {
+        let cause = cause(&mut world, Sale { wallets, ..RECURRING });
+        assert_eq!(cause.contains("a global account"), is_named, "{wallets}: {cause}");
+    }
+}
+
+#[test]
+fn a_currency_that_the_wallet_lacks_is_named_with_or_without_an_account() {
+    let (mut world, mut filters) = (routing(&[ALIPAY_ORDER]), filters());
+    filters[usize::from(ALIPAY_ORDER) - 1].currencies = vec![cny()];
+    world.route(vec![rule(&[ALIPAY_ORDER])], filters.into());
+    let sale = Sale { currency: b"HKD", ..QR };
+    assert_eq!(cause(&mut world, sale), "the alipay channel does not take HKD");
+    assign(&mut world, true, "alipay", "").unwrap();
+    assert_eq!(cause(&mut world, sale), "alipay: the channel does not take this currency");
 }
 
 #[test]
