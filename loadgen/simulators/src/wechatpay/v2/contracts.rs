@@ -61,6 +61,9 @@ pub(crate) struct Signing {
     pub(super) notify_url: String,
     /// Whether the response had `contract_result_code=FAIL`. The order can still be paid.
     pub(super) is_rejected: bool,
+    /// Whether the payer already had a contract under the plan. No response shows that.
+    #[serde(default)]
+    pub(super) is_duplicate: bool,
 }
 
 impl Pay {
@@ -158,19 +161,22 @@ impl WechatPay {
                 paid_ms > order.created_ms && (paid_ms, it) < (order.paid_ms, at)
             });
         let lag_ms = if self.is_harsh() { SIGNING_MS } else { 0 };
-        (!declines && !is_second).then_some(order.paid_ms + lag_ms)
+        (!declines && !is_second && !signing.is_duplicate).then_some(order.paid_ms + lag_ms)
     }
 
     /// Whether a new order may ask for this contract.
     pub(super) fn can_sign(&self, pay: &Pay, signing: &Signing) -> bool {
         let Signing { plan, code, serial, .. } = signing;
-        let is_in_force =
-            |at| self.signed_ms(at).is_some() && !self.base.book.order(at).agreement_ended;
-        let payer = pay.openid.as_deref().unwrap_or_default();
         Mode::of_plan(plan).is_some()
             && !self.contracts.by_code.contains_key(&key(&pay.party, &[plan, code]))
             && !self.contracts.serials.contains(&key(&pay.party, &[serial]))
-            && !self.contracts.of_payer(&pay.party, plan, payer).any(is_in_force)
+    }
+
+    /// Whether the payer of a new order has a contract in force under this plan.
+    pub(super) fn has_contract(&self, pay: &Pay, plan: &str) -> bool {
+        let payer = pay.openid.as_deref().unwrap_or_default();
+        let mut orders = self.contracts.of_payer(&pay.party, plan, payer);
+        orders.any(|at| self.signed_ms(at).is_some() && !self.base.book.order(at).agreement_ended)
     }
 
     /// Finds the order that has signed a contract, by `contract_id` or else by plan and code.

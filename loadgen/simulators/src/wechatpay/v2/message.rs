@@ -235,6 +235,7 @@ impl Message {
             display_account: self.get("contract_display_account").into(),
             notify_url: self.get("contract_notify_url").into(),
             is_rejected: false,
+            is_duplicate: false,
         })
     }
 }

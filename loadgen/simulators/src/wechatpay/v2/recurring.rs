@@ -129,6 +129,7 @@ impl WechatPay {
         let mut terms = Box::new(pay.clone());
         if let Some(Papay::Signs(signing)) = &mut terms.papay {
             signing.is_rejected = is_rejected;
+            signing.is_duplicate = self.has_contract(pay, &signing.plan);
         }
         let result = self.process(&(Call::Pay(terms), party.clone(), account.clone()), exchange);
         // A fault may report an error for an order that was booked.

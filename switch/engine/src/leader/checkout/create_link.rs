@@ -255,7 +255,7 @@ impl Engine {
         };
         let choice = self.first_choice(merchant, &input);
         let (code, field) = (!choice.has_channel()).then(|| choice.rejection())?;
-        Some(PayError(code.into(), field, self.rejection_detail(&choice, &input)))
+        Some(PayError(code.into(), field, self.rejection_detail(merchant, &choice, &input)))
     }
 }
 

@@ -125,7 +125,7 @@ impl Engine {
         let trial = self.offer_trial(&mut choice, merchant, &pay.digest);
         self.skip_full_channels(&mut choice, merchant, pay);
         let Some(channel) = self.pick_channel(&choice, merchant, &pay.digest) else {
-            out.replies.push(self.no_channel(&choice, pay));
+            out.replies.push(self.no_channel(merchant, &choice, pay));
             return Ok(());
         };
         if self.delays_charges(channel) && self.is_full_of_delayed(merchant) {
@@ -139,7 +139,7 @@ impl Engine {
     }
 
     /// The rejection of a payment that no channel takes.
-    fn no_channel(&self, choice: &Choice, pay: &PayInput<'_>) -> Reply {
+    fn no_channel(&self, merchant: u32, choice: &Choice, pay: &PayInput<'_>) -> Reply {
         let (code, field) = choice.rejection();
         let rejected = match code {
             _ if choice.lacks_capacity() => Rejected(code, FULL_RETRY_MS),
@@ -148,7 +148,8 @@ impl Engine {
         };
         let mut reply = rejected.reply(pay.origin.waiter);
         reply.body.unavailable = choice.unavailable();
-        reply.body.set_cause(field, self.rejection_detail(choice, &RoutingInput::of(pay)));
+        let detail = self.rejection_detail(merchant, choice, &RoutingInput::of(pay));
+        reply.body.set_cause(field, detail);
         if choice.is_unwanted() {
             let wallets = choice.candidates().iter().filter_map(|it| self.wallet(it.channel));
             let wallets = Some(RouteWallets(Vec::from_iter(BTreeSet::from_iter(wallets))));

@@ -106,6 +106,10 @@ impl Engine {
         let kind = provider.map(|it| it.kind).unwrap_or_default();
         let signs = self.site.routes.agreement_role(channel) == AgreementRole::Signs;
         let Terms { alipay, wechat } = context.terms;
+        // Alipay's adapter gives a more exact cause.
+        if wechat && context.input.method != Method::Wallet {
+            return Err(SkipReason::Unfit("method: only a WALLET payment can sign an agreement"));
+        }
         match kind.as_str() {
             ALIPAY if !alipay => Err("signing there needs the tags `to.alipay.sign_*`"),
             ALIPAY => Ok(()),

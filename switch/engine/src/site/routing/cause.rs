@@ -1,11 +1,12 @@
 //! Explains to a merchant why no channel can ever take a payment.
 
 use super::agreement::NEEDS_ACCOUNT;
-use super::{Candidate, Choice, RoutingInput, SkipReason};
+use super::table::allows;
+use super::{AgreementRole, Candidate, Choice, RoutingInput, SkipReason};
 use crate::Engine;
 use crate::payer::{PayerDetails, UNKNOWN_TAG, split_fault};
 use crate::record::put_text;
-use protocol::code::Code;
+use protocol::code::{Code, Scene};
 use protocol::message::Tags;
 use std::collections::BTreeSet;
 
@@ -13,17 +14,26 @@ impl Engine {
     /// Returns a rejection's explanation, or `None` if its code and field are enough.
     pub(crate) fn rejection_detail(
         &self,
+        merchant: u32,
         choice: &Choice,
         input: &RoutingInput<'_>,
     ) -> Option<String> {
         match choice.rejection() {
-            (Code::NoRoute, None) => self.no_route_detail(choice),
+            (Code::NoRoute, None) if self.renews_abroad(merchant, choice, input) => {
+                Some("wechatpay: a global account takes no recurring charges".to_owned())
+            }
+            (Code::NoRoute, None) => self.no_route_detail(choice, input),
             (Code::InvalidField, _) => {
                 let (channel, fault) =
                     choice.candidates().iter().find_map(|it| match it.skip_reason {
                         Some(SkipReason::Unfit(fault)) => Some((it.channel, fault)),
                         _ => None,
                     })?;
+                if fault == "currency" {
+                    let wallet =
+                        self.wallet(channel).map(|it| format!("{it} ")).unwrap_or_default();
+                    return Some(format!("the {wallet}channel does not take {}", input.currency));
+                }
                 let unknown = (fault == UNKNOWN_TAG).then(|| self.unknown_tag(channel, input));
                 unknown.flatten().or_else(|| split_fault(fault).1.map(str::to_owned))
             }
@@ -31,13 +41,32 @@ impl Engine {
         }
     }
 
+    /// Whether a recurring charge could go to WeChat Pay, if the merchant's account were not global.
+    fn renews_abroad(&self, merchant: u32, choice: &Choice, input: &RoutingInput<'_>) -> bool {
+        let has_account = |channel: u16| self.account(merchant, channel).is_some();
+        let lacks_account = |it: &Candidate| {
+            self.site.routes.agreement_role(it.channel) == AgreementRole::Charges
+                && it.skip_reason != Some(SkipReason::Unwanted)
+                && !has_account(it.channel)
+        };
+        input.scene == Scene::Recurring
+            && choice.candidates().iter().any(lacks_account)
+            && self.config.channels.iter().any(|it| self.is_global(it.id) && has_account(it.id))
+    }
+
     /// Describes the channels that came closest to taking the payment.
-    fn no_route_detail(&self, choice: &Choice) -> Option<String> {
+    fn no_route_detail(&self, choice: &Choice, input: &RoutingInput<'_>) -> Option<String> {
         if choice.candidates().is_empty() {
             return Some("no routing rule matches this payment".to_owned());
         }
         let cause = |it: &Candidate| {
+            let filter = self.site.routes.filter(it.channel);
+            let lacks_currency = filter.is_some_and(|it| !allows(&it.currencies, &input.currency));
             let (distance, why) = match it.skip_reason? {
+                // An account would not help.
+                SkipReason::NoAccount | SkipReason::NoDefault if lacks_currency => {
+                    (2, "the channel does not take this currency")
+                }
                 SkipReason::NoAccount => (0, "the merchant has no account for this payment"),
                 SkipReason::NoDefault => {
                     (0, "the merchant needs its own account here, as it has one at another wallet")
@@ -48,7 +77,7 @@ impl Engine {
                 SkipReason::Unsupported(NEEDS_ACCOUNT) => (0, NEEDS_ACCOUNT),
                 SkipReason::Unsupported(why) => (1, why),
                 SkipReason::OtherPayer => {
-                    (2, "`payer_token` is not a payment code of this provider")
+                    (3, "`payer_token` is not a payment code of this provider")
                 }
                 _ => return None,
             };
