@@ -54,6 +54,14 @@ func (c *Client) CancelAgreement(ctx context.Context, mchID, outTradeNo, scene s
 	return do[Agreement](ctx, c, agreement(call.CancelAgreement, mchID, outTradeNo, scene))
 }
 
+// SendAgreementNotice has WeChat Pay notify the payer of a renewal of at most this amount, in fen.
+// It is safe to repeat with the same amount.
+func (c *Client) SendAgreementNotice(ctx context.Context, mchID, outTradeNo, plan string, amount int64) (*Agreement, error) {
+	r := agreement(call.AgreementNotice, mchID, outTradeNo, plan)
+	r.Amount = amount
+	return do[Agreement](ctx, c, r)
+}
+
 func agreement(op call.Op, mchID, outTradeNo, scene string) *call.Request {
 	return &call.Request{Op: op, MchID: mchID, OutTradeNo: outTradeNo, Filters: "sign_scene=" + url.QueryEscape(scene)}
 }

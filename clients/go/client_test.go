@@ -508,6 +508,33 @@ func TestAgreementsAreUnsignedAndNameTheirScene(t *testing.T) {
 	}
 }
 
+func TestSigningsAndNoticesNameTheirSceneAndAccount(t *testing.T) {
+	step := func(want string) http.HandlerFunc {
+		return func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			expect(t, r.Method+" "+r.RequestURI+r.Header.Get("Payswitch-Signature")+" "+string(body), want)
+			io.WriteString(w, `{"state":"ABSENT","mch_id":"m","out_trade_no":"o","signing_id":"s",
+				"sign_scene":"1","account":"2/3","offer":{"kind":2,"data":"https://a"}}`)
+		}
+	}
+	const names = "?account=2%2F3&sign_scene=1 "
+	client := connect(t, serve(t, paid, step(`PUT /v1/agreements/m/s {"offer":"page","tags":{"a":"b"},"outerid":"茶"}`),
+		step("GET /v1/agreements/m/s"+names), step("POST /v1/agreements/m/s/notice"+names+`{"amount":5}`),
+		step("POST /v1/agreements/m/s/cancel"+names+"{}"), step(`POST /v1/payments/m/o/agreement/notice?sign_scene=1 {"amount":5}`)))
+	request := SigningRequest{MchID: "m", SigningID: "s", Form: SigningPage, Tags: map[string]string{"a": "b"}, OuterID: "茶"}
+	signing, err := client.OfferSigning(background, request)
+	if err != nil || signing.Offer.Kind != OfferLink {
+		t.Fatal(signing, err)
+	}
+	_, queried := client.QuerySigning(background, signing.SigningRef)
+	_, notified := client.SendSigningNotice(background, signing.SigningRef, 5)
+	_, cancelled := client.CancelSigning(background, signing.SigningRef)
+	_, ofPayment := client.SendAgreementNotice(background, "m", "o", "1", 5)
+	expect(t, fmt.Sprint(errors.Join(queried, notified, cancelled, ofPayment)), "<nil>")
+	_, err = client.QuerySigning(background, SigningRef{MchID: "m", SigningID: "a/b"})
+	expect(t, outcome(nil, err), "INVALID_FIELD signing_id")
+}
+
 func TestPortalSessionsAreUnsignedAndCarryOnlyTheGivenRights(t *testing.T) {
 	step := func(want string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {

@@ -224,6 +224,8 @@ func route(r *call.Request) (method, path string) {
 	path = "/v1/payments/"
 	if r.Op.IsLink() {
 		path = "/v1/links/"
+	} else if r.Op.IsSigning() {
+		path = "/v1/agreements/"
 	}
 	if r.Op == call.List {
 		return http.MethodGet, path + r.MchID + "?" + r.Filters
@@ -243,6 +245,16 @@ func route(r *call.Request) (method, path string) {
 		path += "/agreement?" + r.Filters
 	case call.CancelAgreement:
 		return http.MethodPost, path + "/agreement/cancel?" + r.Filters
+	case call.AgreementNotice:
+		return http.MethodPost, path + "/agreement/notice?" + r.Filters
+	case call.OfferSigning:
+		return http.MethodPut, path
+	case call.QuerySigning:
+		path += "?" + r.Filters
+	case call.CancelSigning:
+		return http.MethodPost, path + "/cancel?" + r.Filters
+	case call.SigningNotice:
+		return http.MethodPost, path + "/notice?" + r.Filters
 	case call.ListRefunds:
 		path += "/refunds"
 	case call.Share, call.QueryShare:

@@ -97,6 +97,8 @@ func answers(result any, r *call.Request) bool {
 		return v.State != "" && same(v.MchID, v.OutTradeNo) && v.OutShareNo == r.OutShareNo
 	case *Agreement:
 		return v.State != "" && same(v.MchID, v.OutTradeNo)
+	case *Signing:
+		return v.State != "" && same(v.MchID, v.SigningID)
 	case *Page:
 		return v.Lines != nil
 	case *DetailedPage:

@@ -179,6 +179,26 @@ async def agreement(driver: Driver) -> None:
         expect(await order.call("cancel_agreement", sign_scene=plan), state="ENDED")
 
 
+async def signing(driver: Driver, cluster: Cluster) -> None:
+    payer, plan, found = f"member|{random.getrandbits(48)}", "1003", Json()
+    names: Json = {"mch_id": f"{driver.name}-member", "signing_id": payer}
+    tags = {"to.wechatpay.sign_plan": plan, "to.wechatpay.sign_account": "安娜 100%"}
+    offered = await driver.call("offer_signing", tags=tags, **names)
+    expect(offered, result="ok", state="ABSENT")
+    await cluster.sign_offer(offered["offer"], payer)
+    names |= {"sign_scene": plan, "account": offered["account"]}
+
+    async def is_in_force() -> bool:
+        found.update(await driver.call("query_signing", **names))
+        expect(found, result="ok")
+        return bool(found["state"] == "ACTIVE" and found["agreement_no"])
+
+    await until("the agreement is in force", is_in_force)
+    for op, state in [("signing_notice", "ACTIVE"), ("cancel_signing", "ENDED")]:
+        for _ in range(2):
+            expect(await driver.call(op, amount=1500, **names), state=state)
+
+
 async def renewal(driver: Driver) -> None:
     order = recurring(driver, f"400012{random.getrandbits(48)}", "wechatpay")
     expect(await order.call("pay"), result="ok")
@@ -246,7 +266,7 @@ async def every_operation(driver: Driver, cluster: Cluster) -> None:
     cases += [repeat(case, driver) for case in (renewal, retry_with_another_expiry)]
     if driver.transport == "http":
         cases += [link(driver), portal(driver, cluster), repeat(webhook, driver, cluster)]
-        cases += [repeat(agreement, driver)]
+        cases += [repeat(agreement, driver), repeat(signing, driver, cluster)]
     else:
         expect(await driver.call("subscribe"), result="ok")
     await asyncio.gather(*cases)

@@ -4,9 +4,12 @@ import asyncio
 import hmac
 import re
 import secrets
+import ssl
 import subprocess
 import sys
 import tomllib
+from contextlib import closing
+from http.client import HTTPSConnection
 from pathlib import Path
 
 from common import HOST, Failure, Json, json_of, now_ms, request, until
@@ -203,6 +206,16 @@ class Cluster:
     async def assign_wechat_account(self, merchant: str) -> None:
         account = tomllib.loads(self.read("channels/wechat.toml"))["accounts"][0]["mchid"]
         await self.admin("account", merchant, "wechatpay", account)
+
+    async def sign_offer(self, offer: str, payer: str) -> None:
+        """Signs an agreement at the simulated WeChat Pay, as its payer."""
+        tls = ssl.create_default_context(cafile=self.folder / "channels/wechat-ca.pem")
+        with closing(HTTPSConnection(HOST, self.port(WECHAT), context=tls, timeout=30)) as wallet:
+            headers = {"payer-id": payer}
+            await asyncio.to_thread(wallet.request, "POST", "/payer/sign", offer.encode(), headers)
+            response = await asyncio.to_thread(wallet.getresponse)
+            if response.status != 204:
+                raise Failure(f"the payer cannot sign: {response.read().decode()}")
 
     async def start_site(self, site: int) -> None:
         await self.serve(f"site-{site}", "serve", self.port(ADMIN, site))

@@ -30,6 +30,11 @@ const (
 
 	QueryAgreement  Op = "query_agreement"
 	CancelAgreement Op = "cancel_agreement"
+	AgreementNotice Op = "agreement_notice"
+	OfferSigning    Op = "offer_signing"
+	QuerySigning    Op = "query_signing"
+	CancelSigning   Op = "cancel_signing"
+	SigningNotice   Op = "signing_notice"
 
 	CreatePortalSession Op = "portal_session"
 )
@@ -37,7 +42,7 @@ const (
 // IsQuery reports whether the operation changes nothing.
 func (op Op) IsQuery() bool {
 	return op == Query || op == QueryRefund || op == QueryShare || op == QueryLink || op == QueryAgreement ||
-		op == CreatePortalSession || op.IsList()
+		op == OfferSigning || op == QuerySigning || op == CreatePortalSession || op.IsList()
 }
 
 // IsPayment reports whether the operation creates a payment.
@@ -55,9 +60,20 @@ func (op Op) IsLink() bool { return op == CreateLink || op == QueryLink || op ==
 // IsList reports whether the operation reads the books.
 func (op Op) IsList() bool { return op == List || op == ListRefunds }
 
+// IsAgreement reports whether the operation concerns a payment's agreement.
+func (op Op) IsAgreement() bool {
+	return op == QueryAgreement || op == CancelAgreement || op == AgreementNotice
+}
+
+// IsSigning reports whether the operation concerns an agreement without a payment, whose ID is in
+// OutTradeNo.
+func (op Op) IsSigning() bool {
+	return op == OfferSigning || op == QuerySigning || op == CancelSigning || op == SigningNotice
+}
+
 // NeedsHTTP reports whether the operation has neither a frame nor a signature.
 func (op Op) NeedsHTTP() bool {
-	return op.IsLink() || op.IsList() || op == QueryAgreement || op == CancelAgreement || op == CreatePortalSession
+	return op.IsLink() || op.IsList() || op.IsAgreement() || op.IsSigning() || op == CreatePortalSession
 }
 
 // Methods and Scenes are indexed by their wire numbers.

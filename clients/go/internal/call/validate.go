@@ -20,6 +20,8 @@ func (r *Request) InvalidField() (field, rule string) {
 	switch {
 	case !isID(r.MchID, "_-"):
 		return "mch_id", "must be 1 to 32 letters, digits or _-"
+	case r.Op.IsSigning() && !isID(r.OutTradeNo, "_-|*"):
+		return "signing_id", idRule
 	case r.Op != List && r.Op != CreatePortalSession && !isID(r.OutTradeNo, "_-|*"):
 		return "out_trade_no", idRule
 	case r.Op.IsRefund() && !isID(r.OutRefundNo, "_-|*"):

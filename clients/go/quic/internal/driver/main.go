@@ -40,6 +40,7 @@ type request struct {
 	ClientIP    netip.Addr `json:"client_ip"`
 	DeviceID    string     `json:"device_id"`
 	SignScene   string     `json:"sign_scene"`
+	SigningID   string     `json:"signing_id"`
 
 	ID, Amount              int64
 	Method                  payswitch.Method
@@ -48,7 +49,7 @@ type request struct {
 	Tags, Headers, Filters  map[string]string
 	Portal                  payswitch.PortalSessionRequest
 
-	Op, Currency, Subject, Reason, Receiver, Description, Secret, Body string
+	Op, Currency, Subject, Reason, Receiver, Description, Secret, Body, Account string
 }
 
 type object = map[string]any
@@ -151,6 +152,9 @@ func describe(value any, err error) object {
 	if payment, ok := value.(*payswitch.Payment); ok && payment.Offer != nil {
 		reply["offer"] = payment.Offer.Data
 	}
+	if signing, ok := value.(*payswitch.Signing); ok && signing.Offer != nil {
+		reply["offer"] = signing.Offer.Data
+	}
 	return reply
 }
 
@@ -160,6 +164,10 @@ func (r request) payment() payswitch.PaymentRequest {
 		Method: r.Method, Scene: r.Scene, TimeExpire: time.UnixMilli(r.TimeExpire), PayerToken: r.PayerToken,
 		ClientIP: r.ClientIP, DeviceID: r.DeviceID, Subject: r.Subject, Notify: r.Notify, Tags: r.Tags,
 	}
+}
+
+func (r request) signing() payswitch.SigningRef {
+	return payswitch.SigningRef{MchID: r.MchID, SigningID: r.SigningID, Scene: r.SignScene, Account: r.Account}
 }
 
 func (d *driver) run(ctx context.Context, r request) (any, error) {
@@ -224,6 +232,16 @@ func (d *driver) run(ctx context.Context, r request) (any, error) {
 		return d.QueryAgreement(ctx, r.MchID, r.OutTradeNo, r.SignScene)
 	case "cancel_agreement":
 		return d.CancelAgreement(ctx, r.MchID, r.OutTradeNo, r.SignScene)
+	case "offer_signing":
+		return d.OfferSigning(ctx, payswitch.SigningRequest{
+			MchID: r.MchID, SigningID: r.SigningID, Form: payswitch.SigningMiniProgram, Tags: r.Tags,
+		})
+	case "query_signing":
+		return d.QuerySigning(ctx, r.signing())
+	case "signing_notice":
+		return d.SendSigningNotice(ctx, r.signing(), r.Amount)
+	case "cancel_signing":
+		return d.CancelSigning(ctx, r.signing())
 	case "query_recurring":
 		return d.QueryRecurring(ctx, r.MchID, r.OutTradeNo)
 	case "portal_session":

@@ -30,7 +30,7 @@ public final class Agreement {
     return Values.constant(data.state, State.UNKNOWN);
   }
 
-  /** Returns the secret payer token of later charges, only if the payment is paid. */
+  /** Returns the secret payer token of later charges. An unpaid payment has none. */
   public Optional<String> getNumber() {
     return Optional.ofNullable(data.agreementNo);
   }

@@ -33,7 +33,7 @@ import java.util.regex.Pattern;
 /** Translates requests to HTTP, and responses from it. */
 final class HttpCodec {
   private static final Set<String> IN_URL =
-      Set.of("mch_id", "out_trade_no", "out_refund_no", "out_share_no", "refresh");
+      Set.of("mch_id", "out_trade_no", "out_refund_no", "out_share_no", "signing_id", "refresh");
   private static final Map<Op, String> ACTIONS =
       Map.of(
           Op.CAPTURE,
@@ -44,6 +44,12 @@ final class HttpCodec {
           "/close",
           Op.CANCEL_AGREEMENT,
           "/cancel",
+          Op.CANCEL_SIGNING,
+          "/cancel",
+          Op.AGREEMENT_NOTICE,
+          "/notice",
+          Op.SIGNING_NOTICE,
+          "/notice",
           Op.REVERSE,
           "/reverse");
   private static final Map<String, Again> AGAIN =
@@ -82,7 +88,7 @@ final class HttpCodec {
     out.setHeader(REQUEST_ID, attempt.request.requestId);
     Op op = attempt.request.op;
     boolean isPost = ACTIONS.containsKey(op) || op == Op.PORTAL_SESSION;
-    if (isPost || !op.isQuery()) {
+    if (isPost || !op.isQuery() || op == Op.OFFER_SIGNING) {
       out.method(isPost ? "POST" : "PUT", body);
       out.header("Content-Type", "application/json");
     }
@@ -111,13 +117,16 @@ final class HttpCodec {
 
   private static String path(Request request) {
     String path = request.op.isLink() ? "/v1/links/" : "/v1/payments/";
+    if (request.op.isSigning()) {
+      path = "/v1/agreements/";
+    }
     if (request.op == Op.LIST) {
       return path + request.text("mch_id") + query(request);
     }
     if (request.op == Op.PORTAL_SESSION) {
       return "/v1/portal-sessions/" + request.text("mch_id");
     }
-    path += request.text("mch_id") + "/" + request.text("out_trade_no");
+    path += request.text("mch_id") + "/" + id(request);
     if (request.fields.containsKey("out_refund_no")) {
       path += "/refunds/" + request.text("out_refund_no");
     } else if (request.fields.containsKey("out_share_no")) {
@@ -130,6 +139,10 @@ final class HttpCodec {
       path += "/agreement";
     }
     return path.replace("|", "%7C") + ACTIONS.getOrDefault(request.op, "") + query(request);
+  }
+
+  private static String id(Request request) {
+    return request.text(request.op.isSigning() ? "signing_id" : "out_trade_no");
   }
 
   private static String query(Request request) {
@@ -187,12 +200,12 @@ final class HttpCodec {
     if (request.op == Op.PORTAL_SESSION) {
       return value.url != null && value.expiresMs != 0;
     }
-    String id = request.text("out_trade_no");
+    String id = id(request);
     if (request.op.isLink()) {
       return id.equals(value.id) && (request.op == Op.LINK ? value.url : value.state) != null;
     }
     return value.state != null
-        && id.equals(value.outTradeNo)
+        && id.equals(request.op.isSigning() ? value.signingId : value.outTradeNo)
         && request.text("mch_id").equals(value.mchId)
         && Objects.equals(request.fields.get("out_refund_no"), value.outRefundNo)
         && Objects.equals(request.fields.get("out_share_no"), value.outShareNo);

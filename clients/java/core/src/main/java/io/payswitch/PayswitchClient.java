@@ -348,6 +348,66 @@ public final class PayswitchClient implements AutoCloseable {
   }
 
   /**
+   * Has WeChat Pay notify the payer of a renewal of at most this amount, in fen. It is safe to
+   * repeat with the same amount.
+   */
+  public Agreement sendAgreementNotice(String mchId, String outTradeNo, String plan, long amount)
+      throws RejectedException, OutcomeUnknownException {
+    return agreementNotice(mchId, outTradeNo, plan, amount).await();
+  }
+
+  /** See {@link #sendAgreementNotice}. */
+  public CompletableFuture<Agreement> sendAgreementNoticeAsync(
+      String mchId, String outTradeNo, String plan, long amount) {
+    return agreementNotice(mchId, outTradeNo, plan, amount).async();
+  }
+
+  /**
+   * Returns a fresh offer to sign without paying, unless the agreement is ACTIVE or ENDED. It needs
+   * HTTP, and is unsigned. The server stores nothing, so the call fails like a query.
+   */
+  public Signing offerSigning(SigningRequest request)
+      throws RejectedException, OutcomeUnknownException {
+    return signing(request.toRequest()).await();
+  }
+
+  /** See {@link #offerSigning}. */
+  public CompletableFuture<Signing> offerSigningAsync(SigningRequest request) {
+    return signing(request.toRequest()).async();
+  }
+
+  /** Asks the wallet for an agreement that is signed without a payment. */
+  public Signing querySigning(SigningRef ref) throws RejectedException, OutcomeUnknownException {
+    return signing(ref.toRequest(Op.QUERY_SIGNING)).await();
+  }
+
+  /** See {@link #querySigning}. */
+  public CompletableFuture<Signing> querySigningAsync(SigningRef ref) {
+    return signing(ref.toRequest(Op.QUERY_SIGNING)).async();
+  }
+
+  /** Ends such an agreement. It withdraws no offer, so repeat it after the last one has expired. */
+  public Signing cancelSigning(SigningRef ref) throws RejectedException, OutcomeUnknownException {
+    return signing(ref.toRequest(Op.CANCEL_SIGNING)).await();
+  }
+
+  /** See {@link #cancelSigning}. */
+  public CompletableFuture<Signing> cancelSigningAsync(SigningRef ref) {
+    return signing(ref.toRequest(Op.CANCEL_SIGNING)).async();
+  }
+
+  /** Like {@link #sendAgreementNotice}, for an agreement that is signed without a payment. */
+  public Signing sendSigningNotice(SigningRef ref, long amount)
+      throws RejectedException, OutcomeUnknownException {
+    return signing(ref.toRequest(Op.SIGNING_NOTICE).put("amount", amount, true)).await();
+  }
+
+  /** See {@link #sendSigningNotice}. */
+  public CompletableFuture<Signing> sendSigningNoticeAsync(SigningRef ref, long amount) {
+    return signing(ref.toRequest(Op.SIGNING_NOTICE).put("amount", amount, true)).async();
+  }
+
+  /**
    * Issues a session of the merchant portal. It needs HTTP, and is unsigned. The server stores
    * nothing, so the call fails like a query, and is safe to repeat after any exception.
    */
@@ -400,6 +460,16 @@ public final class PayswitchClient implements AutoCloseable {
     requireHttp("agreements");
     request.filters = Map.of("sign_scene", scene);
     return call(request, Agreement::new);
+  }
+
+  private Call<Agreement> agreementNotice(String mchId, String outTradeNo, String plan, long fen) {
+    var request = new Request(Op.AGREEMENT_NOTICE, mchId, outTradeNo);
+    return agreement(request.put("amount", fen, true), plan);
+  }
+
+  private Call<Signing> signing(Request request) {
+    requireHttp("agreements");
+    return call(request, Signing::new);
   }
 
   private Call<PortalSession> portalSession(PortalSessionRequest request) {

@@ -457,6 +457,33 @@ class HttpClientTest {
   }
 
   @Test
+  void signingsAndNoticesNameTheirSceneAndAccount() throws Exception {
+    HttpHandler absent =
+        ok(
+            "{'state':'ABSENT','mch_id':'m','out_trade_no':'o','signing_id':'s','sign_scene':'1',"
+                + "'account':'2/3','offer':{'kind_name':'LINK','data':'https://a'}}");
+    expect(absent, absent, absent, absent, absent);
+    var request = new SigningRequest("m", "s", SigningRequest.Form.PAGE, Map.of("a", "b"));
+    Signing signing = client.offerSigning(request.outerId("茶"));
+    assertEquals(Offer.Kind.LINK, signing.getOffer().orElseThrow().getKind());
+    SigningRef ref = signing.getRef();
+    assertEquals(Agreement.State.ABSENT, client.querySigning(ref).getAgreement().getState());
+    client.sendSigningNotice(ref, 5);
+    client.cancelSigning(ref);
+    client.sendAgreementNotice("m", "o", "1", 5);
+    String names = "?account=2%2F3&sign_scene=1 ";
+    for (String expected :
+        List.of(
+            "agreements/m/s {'offer':'page','outerid':'茶','tags':{'a':'b'}}",
+            "agreements/m/s" + names,
+            "agreements/m/s/notice" + names + "{'amount':5}",
+            "agreements/m/s/cancel" + names + "{}",
+            "payments/m/o/agreement/notice?sign_scene=1 {'amount':5}")) {
+      assertEquals("/a/v1/" + expected, requests.take().replace('"', '\''));
+    }
+  }
+
+  @Test
   void portalSessionsCarryOnlyTheGivenRights() throws Exception {
     HttpHandler issued = ok("{'url':'https://qr.example/m/#t','expires_ms':7}");
     expect(issued, issued, ok(PAID), problem("INVALID_FIELD", "no", "never", ""));

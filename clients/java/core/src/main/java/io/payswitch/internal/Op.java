@@ -19,6 +19,11 @@ public enum Op {
   LIST_REFUNDS,
   QUERY_AGREEMENT,
   CANCEL_AGREEMENT,
+  AGREEMENT_NOTICE,
+  OFFER_SIGNING,
+  QUERY_SIGNING,
+  CANCEL_SIGNING,
+  SIGNING_NOTICE,
   PORTAL_SESSION;
 
   public boolean isQuery() {
@@ -27,13 +32,15 @@ public enum Op {
         || this == QUERY_SHARE
         || this == QUERY_LINK
         || this == QUERY_AGREEMENT
+        || this == OFFER_SIGNING
+        || this == QUERY_SIGNING
         || this == PORTAL_SESSION
         || isList();
   }
 
   /** Returns whether the operation has neither a frame nor a signature. */
   public boolean needsHttp() {
-    return isLink() || isList() || isAgreement() || this == PORTAL_SESSION;
+    return isLink() || isList() || isAgreement() || isSigning() || this == PORTAL_SESSION;
   }
 
   public boolean isList() {
@@ -41,7 +48,15 @@ public enum Op {
   }
 
   public boolean isAgreement() {
-    return this == QUERY_AGREEMENT || this == CANCEL_AGREEMENT;
+    return this == QUERY_AGREEMENT || this == CANCEL_AGREEMENT || this == AGREEMENT_NOTICE;
+  }
+
+  /** Returns whether the operation concerns an agreement without a payment. */
+  public boolean isSigning() {
+    return this == OFFER_SIGNING
+        || this == QUERY_SIGNING
+        || this == CANCEL_SIGNING
+        || this == SIGNING_NOTICE;
   }
 
   public boolean isLink() {

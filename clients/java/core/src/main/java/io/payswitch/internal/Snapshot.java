@@ -40,6 +40,10 @@ public final class Snapshot {
   // Agreements.
   public String agreementNo;
   public String nextDate;
+  public String signingId;
+  public String signScene;
+  public String account;
+  public String code;
 
   // Portal sessions.
   public long expiresMs;

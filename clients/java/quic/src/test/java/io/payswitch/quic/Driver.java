@@ -26,6 +26,9 @@ import io.payswitch.RefundRequest;
 import io.payswitch.RejectedException;
 import io.payswitch.Scene;
 import io.payswitch.ShareRequest;
+import io.payswitch.Signing;
+import io.payswitch.SigningRef;
+import io.payswitch.SigningRequest;
 import io.payswitch.Transaction;
 import io.payswitch.Transport;
 import io.payswitch.WebhookVerifier;
@@ -143,6 +146,15 @@ final class Driver {
         return client.queryAgreementAsync(c.mchId, c.outTradeNo, c.signScene);
       case "cancel_agreement":
         return client.cancelAgreementAsync(c.mchId, c.outTradeNo, c.signScene);
+      case "offer_signing":
+        return client.offerSigningAsync(
+            new SigningRequest(c.mchId, c.signingId, SigningRequest.Form.MINIPROGRAM, c.tags));
+      case "query_signing":
+        return client.querySigningAsync(c.signing());
+      case "signing_notice":
+        return client.sendSigningNoticeAsync(c.signing(), c.amount);
+      case "cancel_signing":
+        return client.cancelSigningAsync(c.signing());
       case "portal_session":
         return client.createPortalSessionAsync(c.portal.request(c.mchId));
       case "subscribe":
@@ -202,6 +214,11 @@ final class Driver {
       out.put("state", agreement.getState());
       out.put("wallet", agreement.getWallet().orElse(null));
       out.put("agreement_no", agreement.getNumber().orElse(null));
+    } else if (value instanceof Signing) {
+      var signing = (Signing) value;
+      out.putAll(describe(signing.getAgreement()));
+      out.put("account", signing.getRef().getAccount());
+      out.put("offer", signing.getOffer().map(Offer::getData).orElse(null));
     } else if (value instanceof Refund) {
       out.put("refunded", ((Refund) value).getRefunded());
       out.put("transaction_id", ((Refund) value).getTransactionId());
@@ -287,6 +304,8 @@ final class Driver {
     String clientIp;
     String deviceId;
     String signScene;
+    String signingId;
+    String account;
     String subject;
     boolean notify;
     Map<String, String> tags = Map.of();
@@ -312,6 +331,10 @@ final class Driver {
       tags.forEach(request::tag);
       Optional.ofNullable(subject).ifPresent(request::subject);
       return clientIp == null ? request : request.clientIp(InetAddress.getByName(clientIp));
+    }
+
+    SigningRef signing() {
+      return new SigningRef(mchId, signingId, signScene, account);
     }
 
     ShareRequest share() {
