@@ -256,6 +256,31 @@ impl Product {
 }
 
 impl Pay {
+    /// Returns the order of no amount that holds an agreement without a payment.
+    pub(super) fn of_signing(
+        app_id: &str,
+        id: String,
+        notify_url: Option<&str>,
+        terms: sign_up::Terms,
+    ) -> Self {
+        Self {
+            app_id: app_id.to_owned(),
+            out_trade_no: id,
+            product: Product::Agreement,
+            total: 0,
+            subject: String::new(),
+            body: None,
+            notify_url: notify_url.map(str::to_owned),
+            is_frozen: false,
+            signing: Some(Box::new(terms)),
+            expires_ms: None,
+            timeout_ms: 0,
+            offer_ms: 0,
+            digest: 0,
+            agreement_no: String::new(),
+        }
+    }
+
     /// Returns the time at which an offer that was made at `made_ms` expires.
     pub(super) fn offer_expiry_ms(&self, made_ms: u64) -> u64 {
         self.expires_ms.unwrap_or(u64::MAX).min(made_ms + self.offer_ms)

@@ -22,6 +22,7 @@ mod seller;
 mod serial;
 mod sharing;
 mod sign_up;
+mod standalone;
 #[cfg(test)]
 mod tests;
 mod trade;
@@ -50,7 +51,7 @@ pub(crate) const WALLET: WalletKind = WalletKind {
     kind: &KIND,
     title: "Alipay",
     short_name: "alipay",
-    offer_prefixes: &["https://qr.alipay.example/"],
+    offer_prefixes: &["https://qr.alipay.example/", "alipays://", "{\"signStr\""],
     mix_name: "alipay_code",
     barcode_prefixes: &["25", "26", "27", "28", "29", "30"],
     barcode_digits: 18,

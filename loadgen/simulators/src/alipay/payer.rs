@@ -4,9 +4,9 @@
 //! are not part of Alipay's API.
 
 use super::call::{Call, Pay, Product};
-use super::callback;
 use super::error::{HAS_CLOSE, HAS_SUCCESS, INVALID_METHOD, Rejection, parameter};
 use super::provider::{Alipay, HTML};
+use super::{callback, standalone};
 use crate::pending::STEP_MS;
 use crate::web::entry::{Op, State, Transition};
 use crate::web::form::Form;
@@ -94,6 +94,9 @@ impl Alipay {
                 Ok(cashier) => return cashier,
                 Err(rejection) => Err(rejection),
             },
+            Some(("sign", "")) => standalone::query_in(request.body)
+                .ok_or(parameter("this is no offer to sign"))
+                .and_then(|form| self.sign_offer(&form, now_ms)),
             Some(("scan", order_id)) => self.force_state(order_id, State::Userpaying, now_ms),
             Some(("pay", order_id)) => self.force_state(order_id, State::Success, now_ms),
             _ => return Reply::new(404, HTML, String::new()),
@@ -106,6 +109,9 @@ impl Alipay {
 
     /// The app opens a QR code or a page link, which creates the trade.
     fn open_offer(&mut self, text: &[u8], now_ms: u64) -> Result<Reply, Rejection> {
+        if let Some(form) = standalone::query_in(text) {
+            return self.open_signing(&form, now_ms);
+        }
         let form = text.splitn(2, |byte| *byte == b'?').nth(1).and_then(Form::parse);
         let at = match &form {
             Some(form) => self.submit_order(form, &[Product::Wap, Product::Page], now_ms)?,

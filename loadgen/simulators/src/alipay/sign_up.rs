@@ -1,6 +1,6 @@
-//! Agreements that payers sign with a payment: their terms, query, cancellation and callback.
+//! Agreements that payers sign: their terms, query, cancellation and callback.
 //!
-//! An agreement appears some time after its payment, and outlives any refund. `--older-forms`
+//! An agreement appears some time after its signing, and outlives any refund. `--older-forms`
 //! selects the other reading wherever Alipay's documents conflict.
 
 use super::call::{Pay, Product};
@@ -97,13 +97,23 @@ impl Alipay {
     pub(super) fn signed(&self, at: u32, now_ms: u64) -> Option<&Terms> {
         let order = self.base.book.order(at);
         order.terms.signing.as_deref().filter(|_| {
-            (1..=now_ms - LAG_MS).contains(&order.paid_ms)
+            (1..=now_ms - LAG_MS).contains(&order.agreed_ms())
                 && self.base.args.test_value(order.terms.total) != Some(TestValue::Unsigned)
         })
     }
 
+    /// Whether the account has an agreement with the external ID of these terms.
+    pub(super) fn is_in_force(&self, account: &str, terms: &Terms) -> bool {
+        let book = &self.base.book;
+        (0..book.len().0 as u32).any(|at| {
+            self.signed(at, u64::MAX).is_some_and(|it| it.external_no == terms.external_no)
+                && book.order(at).terms.app_id == account
+                && !book.order(at).agreement_ended
+        })
+    }
+
     fn agreement_no(&self, at: u32) -> String {
-        format!("{}55{at:010}", &time::digits(self.base.book.order(at).paid_ms)[..8])
+        format!("{}55{at:010}", &time::digits(self.base.book.order(at).agreed_ms())[..8])
     }
 
     /// Finds the order with which the account's agreement `id` was signed.

@@ -83,8 +83,11 @@ struct App {
 struct Tap {
     offer: String,
     referer: String,
-    /// The ID of the order to pay, or `None` to only open the offer.
+    /// The ID of the order to pay. Without it or `signs`, the offer is only opened.
     number: Option<String>,
+    /// Whether the payer signs the offer's agreement, which has no payment.
+    #[serde(default)]
+    signs: bool,
 }
 
 /// Runs the command.
@@ -218,15 +221,19 @@ impl App {
         self.adapt(request(&wallet.http, "GET", &url, self.identity(), "").await?)
     }
 
-    async fn tap(&self, Tap { offer, referer, number }: Tap) -> Result<Response<Bytes>, String> {
-        let wallet = self.wallets.iter().find(|wallet| wallet.recognises(&offer));
-        let wallet = wallet
-            .filter(|wallet| self.can_open(wallet, &offer))
-            .ok_or("This app cannot open that")?;
+    async fn tap(
+        &self,
+        Tap { offer, referer, number, signs }: Tap,
+    ) -> Result<Response<Bytes>, String> {
+        let opens = |wallet: &&Wallet| wallet.recognises(&offer) && self.can_open(wallet, &offer);
+        let wallet = self.wallets.iter().find(opens).ok_or("This app cannot open that")?;
         if let Some(number) = number {
             return wallet.pay(&number).await.map(|()| content("application/json", "{}"));
         }
         let headers = [self.identity(), vec![("referer", referer)]].concat();
+        if signs {
+            return wallet.sign(&offer, headers).await.map(|()| content("application/json", "{}"));
+        }
         let cashier = serde_json::json!(wallet.open(&offer, headers).await?);
         Ok(content("application/json", self.rewrite_urls(&cashier.to_string())))
     }

@@ -1,6 +1,6 @@
 // The wallets' payment sheet. On the checkout's pages, it is reached through WeixinJSBridge.
 
-/** @typedef {{number: string, amount: string, back: string | null, quit: string | null}} Cashier */
+/** @typedef {{number: string, amount: string, back: string | null, quit: string | null, agreement?: string}} Cashier */
 /** @typedef {{result: "ok" | "cancel" | "fail", back?: string | null}} Ending */
 
 const BRIDGE_DELAY_MS = 300;
@@ -10,13 +10,13 @@ const BUTTON =
   "font:inherit;font-weight:600;text-align:center;cursor:pointer;color:#111;background:#eee;";
 
 /**
- * Opens an offer, or pays its order.
+ * Opens an offer, pays its order, or signs its agreement.
  * @param {string} offer
- * @param {string} [number]
+ * @param {{number?: string, signs?: boolean}} [action]
  * @returns {Promise<Cashier>}
  */
-async function tap(offer, number) {
-  const body = JSON.stringify({ offer, number, referer: document.referrer });
+async function tap(offer, action) {
+  const body = JSON.stringify({ offer, ...action, referer: document.referrer });
   const response = await fetch("/phone/tap", { method: "POST", body });
   if (!response.ok) throw new Error(await response.text());
   return response.json();
@@ -39,7 +39,7 @@ function add(parent, tag, name, style, text = "") {
 }
 
 /**
- * Shows the sheet until the payer has paid or left.
+ * Shows the sheet until the payer has paid, signed or left.
  * @param {string} offer
  * @returns {Promise<Ending>}
  */
@@ -54,22 +54,24 @@ async function show_sheet(offer) {
   /** @type {Ending} */
   const ending = { result: cashier ? "cancel" : "fail", back: cashier?.quit };
   if (cashier) {
-    amount.textContent = `¥${cashier.amount}`;
-    const pay = add(sheet, "button", "pay", `${BUTTON}color:#fff;background:#087f3f`, "Pay");
+    const signs = Boolean(cashier.agreement);
+    amount.textContent = signs ? "Agreement" : `¥${cashier.amount}`;
+    status.textContent = cashier.agreement ?? "";
+    const pay = add(sheet, "button", "pay", `${BUTTON}color:#fff;background:#087f3f`, signs ? "Sign" : "Pay");
     pay.onclick = async () => {
       pay.disabled = true;
-      pay.disabled = Boolean(await tap(offer, cashier.number).catch(fail));
+      pay.disabled = Boolean(await tap(offer, signs ? { signs } : { number: cashier.number }).catch(fail));
       if (!pay.disabled) return;
       ending.result = "ok";
       ending.back = cashier.back;
-      status.textContent = "Paid";
+      status.textContent = signs ? "Signed" : "Paid";
       setTimeout(() => sheet.close(), RECEIPT_MS);
     };
-    // As at the real wallets, the order stays payable and the merchant is not told.
-    add(sheet, "button", "decline", BUTTON, "Decline").onclick = () => {
+    // As at the real wallets, the offer stays valid and the merchant is not told.
+    add(sheet, "button", "decline", BUTTON, signs ? "Refuse" : "Decline").onclick = () => {
       if (pay.disabled) return;
       ending.result = "fail";
-      status.textContent = "Declined: insufficient balance";
+      status.textContent = signs ? "Not signed" : "Declined: insufficient balance";
     };
   }
   add(sheet, "button", "leave", BUTTON, "Leave").onclick = () => sheet.close();

@@ -4,7 +4,7 @@ use crate::providers::{WALLETS, WalletKind};
 use crate::web::Kind;
 use crate::web::client::HttpSender;
 use crate::web::message::Headers;
-use crate::web::payer::offers::{Cashier, OPEN};
+use crate::web::payer::offers::{Cashier, OPEN, SIGN};
 use bytes::Bytes;
 use loadgen_common::Failure;
 use loadgen_common::config::{read, resolve_path};
@@ -73,6 +73,11 @@ impl Wallet {
     /// Pays an opened order.
     pub async fn pay(&self, order_id: &str) -> Result<(), String> {
         self.call(&format!("/payer/pay/{order_id}"), Headers::new(), "").await.map(drop)
+    }
+
+    /// Signs the agreement of an offer that has no payment.
+    pub(super) async fn sign(&self, offer: &str, headers: Headers) -> Result<(), String> {
+        self.call(SIGN, headers, offer).await.map(drop)
     }
 
     async fn call(&self, path: &str, headers: Headers, body: &str) -> Result<Bytes, String> {

@@ -52,6 +52,18 @@ pub(crate) struct Order<T> {
     pub(crate) next: Vec<Transition>,
 }
 
+impl<T: Terms> Order<T> {
+    /// Whether it only holds an agreement that was signed without a payment.
+    pub(crate) fn is_signing(&self) -> bool {
+        self.terms.total() == 0
+    }
+
+    /// When its payer paid it or signed it, or 0 if neither has happened.
+    pub(crate) fn agreed_ms(&self) -> u64 {
+        if self.is_signing() { self.created_ms } else { self.paid_ms }
+    }
+}
+
 /// A transfer out of an order's frozen money.
 #[derive(Clone, Debug)]
 pub struct Share {
@@ -233,6 +245,18 @@ impl<T: Terms> Book<T> {
     ) {
         self.record(Entry { next, ..entry(&self.order(at).terms, op, state, at_ms) });
         self.events.push((BookIndex::Order(at), state));
+    }
+
+    /// Returns the ID for the next [signing](Self::add_signing), which no request can name.
+    pub(crate) fn next_signing_id(&self) -> String {
+        format!("signing {}", self.orders.len())
+    }
+
+    /// Adds an agreement without a payment, as a closed order of no amount. Returns its index.
+    pub(crate) fn add_signing(&mut self, terms: &T, now_ms: u64) -> u32 {
+        let (at, order) = (self.orders.len() as u32, Some(Box::new(terms.clone())));
+        self.record(Entry { order, ..entry(terms, Op::Sign, State::Closed, now_ms) });
+        at
     }
 
     /// Ends the agreement that an order has signed.

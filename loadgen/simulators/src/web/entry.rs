@@ -25,6 +25,8 @@ pub enum Op {
     External,
     /// A share or finish was accepted. `next` has its result.
     Share,
+    /// An agreement was signed without a payment. Its `order` has no amount, and is closed.
+    Sign,
     /// The agreement that an order has signed was ended.
     Unsign,
     /// No change: a request named an ID that the account does not have.
@@ -149,7 +151,7 @@ impl<T> Entry<T> {
             Op::Cancel => kind::REVERSE,
             Op::Refund | Op::Repay | Op::External => kind::REFUND,
             Op::Share => kind::SHARE,
-            Op::Missed | Op::Unsign => kind::QUERY,
+            Op::Missed | Op::Sign | Op::Unsign => kind::QUERY,
         };
         let status = match (self.state, self.did) {
             (State::Success, _) => ChannelStatus::Success,

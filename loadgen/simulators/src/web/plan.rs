@@ -90,6 +90,9 @@ pub(crate) struct WebFaults {
     /// percent.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) older_forms: f64,
+    /// Alipay: payers cannot sign an agreement without paying, as may be true for new merchants.
+    #[arg(long)]
+    pub(crate) no_standalone_signing: bool,
     /// Alipay: another reading of its documents on profit sharing. May be repeated.
     #[arg(long, value_name = "READING")]
     pub(crate) sharing: Vec<crate::alipay::Reading>,

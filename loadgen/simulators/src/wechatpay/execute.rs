@@ -92,7 +92,7 @@ impl WechatPay {
                 let file = self.download(token, &party.mchid, now_ms)?;
                 Ok(CallResult { status: 200, body: Body::File(file), new: false })
             }
-            Call::Reminder(id) => self.notify_payer(id, party, now_ms),
+            Call::Reminder(id, amount) => self.notify_payer(id, *amount, party, now_ms),
             Call::Contract => Err(call::no_such_call()),
             Call::Certificates if account.public_key_only => Err(NO_CERTIFICATES.into()),
             Call::Certificates => Ok(CallResult::ok(&self.certificates(account))),

@@ -96,6 +96,8 @@ pub(super) const ORDER_ACCEPTED: Rejection =
     rejection(403, "ORDER_ACCEPTED", 0, "扣款请求已受理，请勿重复发起");
 pub(super) const NO_REMINDER: Rejection =
     rejection(400, "INVALID_REQUEST", 0, "未发送预扣费通知，或不在可扣费期内");
+pub(super) const REMINDER_EXISTS: Rejection =
+    rejection(400, "RESOURCE_ALREADY_EXISTS", 0, "已发送预扣费通知");
 pub(super) const OUTSIDE_HOURS: Rejection = rejection(403, "RULELIMIT", 0, "不在可扣费时间段内");
 
 /// A rejection, with details where its code does not show what is wrong.

@@ -6,6 +6,7 @@ mod faults;
 mod published;
 mod rejections;
 mod shares;
+mod signing;
 mod trades;
 
 use super::config::ProviderFile;

@@ -11,6 +11,8 @@ use std::collections::VecDeque;
 
 /// The path that opens the offer in the request's body. It is outside the providers' protocols.
 pub(crate) const OPEN: &str = "/payer/open";
+/// The path that signs the agreement whose offer is the request's body.
+pub(crate) const SIGN: &str = "/payer/sign";
 /// The header that identifies the user of a wallet's app.
 pub(crate) const PAYER: &str = "payer-id";
 const OFFERS_MAX: usize = 65_536;
@@ -33,7 +35,7 @@ impl Offers {
 }
 
 /// What a wallet shows before the payer confirms.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Cashier {
     /// The order's ID at the wallet.
     pub number: String,
@@ -43,15 +45,28 @@ pub struct Cashier {
     pub(crate) back: Option<String>,
     /// Where it goes if the payer leaves without paying.
     pub(crate) quit: Option<String>,
+    /// What the payer would sign, if the offer is for an agreement without a payment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    agreement: Option<String>,
+}
+
+impl Cashier {
+    fn reply(&self) -> Reply {
+        Reply::new(200, "application/json", serde_json::to_vec(self).unwrap_or_default())
+    }
+}
+
+/// Shows the terms of an agreement that is signed without a payment.
+pub(crate) fn signing_sheet(terms: String) -> Reply {
+    Cashier { agreement: Some(terms), ..Cashier::default() }.reply()
 }
 
 impl<T: Terms> SimBase<T> {
     pub(crate) fn cashier(&self, order: u32, back: Option<&str>, quit: Option<&str>) -> Reply {
         let terms = &self.book.order(order).terms;
         let [back, quit] = [back, quit].map(|url| url.map(str::to_owned));
-        let cashier =
-            Cashier { number: terms.id().to_owned(), amount: yuan(terms.total_fen()), back, quit };
-        Reply::new(200, "application/json", serde_json::to_vec(&cashier).unwrap_or_default())
+        let (number, amount) = (terms.id().to_owned(), yuan(terms.total_fen()));
+        Cashier { number, amount, back, quit, agreement: None }.reply()
     }
 
     /// Whether a simulated payer acts on an order with this remark from its merchant. For a payment

@@ -112,11 +112,13 @@ pub(super) fn check_refund(body: &Value) -> Result<(), Rejected> {
     check(body, "", &[REFUND])
 }
 
-pub(super) fn check_reminder(body: &Value) -> Result<(), Rejected> {
-    if body["estimated_amount"]["amount"].as_u64().is_none_or(|fen| fen == 0) {
-        return Err(Rejected::because(PARAM_ERROR, "estimated_amount.amount: at least 1 fen"));
-    }
-    check(body, "", &[DIRECT, &[("estimated_amount", 0), ("deduct_duration", 0)]])
+/// Returns the estimated amount, in fen.
+pub(super) fn check_reminder(body: &Value, partner: bool) -> Result<i64, Rejected> {
+    check(body, "", &[party(partner), &[("estimated_amount", 0), ("deduct_duration", 0)]])?;
+    let estimate = &body["estimated_amount"];
+    let is_cny = estimate.get("currency").is_none_or(|it| it == "CNY");
+    let amount = estimate["amount"].as_i64().filter(|fen| *fen > 0 && is_cny);
+    amount.ok_or_else(|| Rejected::because(PARAM_ERROR, "estimated_amount: at least 1 fen, in CNY"))
 }
 
 pub(super) fn check_global_payment(

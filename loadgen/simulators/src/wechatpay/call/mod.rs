@@ -149,8 +149,8 @@ pub(super) enum Call {
     Receiver(Box<super::sharing::receivers::Change>),
     /// API v2's query or termination of a contract.
     Contract,
-    /// The notice of a coming charge, with the contract's ID.
-    Reminder(String),
+    /// The notice of a coming charge, with the contract's ID and the most that it may take.
+    Reminder(String, i64),
     Certificates,
     TradeBill(TradeBill),
     /// A bill download, with the token from its URL.
@@ -178,7 +178,7 @@ impl Call {
             Self::QueryRefund(no) => no,
             Self::Sharing(sharing) => &sharing.out_order_no,
             Self::Contract
-            | Self::Reminder(_)
+            | Self::Reminder(..)
             | Self::Receiver(_)
             | Self::Certificates
             | Self::TradeBill(_)
@@ -221,9 +221,9 @@ pub(super) fn parse(
         ("GET", ["v3", "profitsharing", "orders", id]) => parser.query_share(id),
         ("POST", ["v3", "profitsharing", "receivers", "add"]) => parser.receiver(true),
         ("POST", ["v3", "profitsharing", "receivers", "delete"]) => parser.receiver(false),
-        ("POST", ["v3", "papay", "contracts", id, "notify"]) => {
-            fields::check_reminder(&parser.body()?)?;
-            Ok((Call::Reminder(decoded(id)?), parser.party_with_appid()?))
+        ("POST", ["v3", "papay", "contracts", id, "notify"]) => parser.reminder(id),
+        ("POST", ["v3", "partner-papay", "contracts", id, "notify"]) => {
+            Parser { partner: true, ..parser }.reminder(id)
         }
         ("GET", ["v3", "certificates"]) => Ok((Call::Certificates, parser.signer_for(None))),
         ("GET", ["v3", "bill", "tradebill"]) => parser.trade_bill(),
@@ -417,6 +417,11 @@ impl Parser<'_> {
             // `Value` sorts its fields, so their order does not affect the digest.
             digest: hash64(value.to_string().as_bytes()),
         })
+    }
+
+    fn reminder(&self, contract_id: &str) -> Result<(Call, Party), Rejected> {
+        let amount = fields::check_reminder(&self.body()?, self.partner)?;
+        Ok((Call::Reminder(decoded(contract_id)?, amount), self.party_with_appid()?))
     }
 
     fn trade_bill(&self) -> Result<(Call, Party), Rejected> {

@@ -6,11 +6,11 @@ pub(super) mod oauth;
 use super::call::{Pay, Trade};
 use super::keys::lines;
 use super::provider::WechatPay;
-use super::v2::Message;
+use super::v2::{Message, signing};
 use crate::web::entry::{Op, State};
 use crate::web::form::Form;
 use crate::web::message::{Reaction, Reply, Request};
-use crate::web::payer::offers::OPEN;
+use crate::web::payer::offers::{OPEN, SIGN};
 use oauth::{ACCESS_TOKEN, AUTHORIZE, is_in_wechat, openid};
 use serde_json::Value;
 use std::time::Duration;
@@ -25,6 +25,8 @@ impl WechatPay {
         let result = match (request.method, path) {
             ("GET", AUTHORIZE) => Ok(self.oauth.as_mut()?.authorize(request, query, now_ms)),
             ("GET", ACCESS_TOKEN) => Ok(self.oauth.as_mut()?.access_token(query, now_ms)),
+            ("POST", SIGN) => self.sign_offer(request, now_ms),
+            ("POST", OPEN) if signing::is_offer(request.body) => self.open_signing(request, now_ms),
             ("POST", OPEN) => self.open_offer(request, now_ms),
             ("POST", _) => self.pay_manually(path.strip_prefix("/payer/pay/")?, now_ms),
             _ => return None,

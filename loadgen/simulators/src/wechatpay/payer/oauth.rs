@@ -88,7 +88,7 @@ pub(crate) fn issuer(openid: &str) -> Option<&str> {
     (payer.bytes().all(|it| it.is_ascii_hexdigit()) && appid.starts_with("wx")).then_some(appid)
 }
 
-pub(super) fn is_in_wechat(request: &Request<'_>) -> bool {
+pub(crate) fn is_in_wechat(request: &Request<'_>) -> bool {
     request.header("user-agent").contains("MicroMessenger")
 }
 

@@ -1,5 +1,7 @@
 //! Tests recurring charges, under both readings.
 
+mod signing;
+
 use super::*;
 use crate::wechatpay::v2::Message;
 

@@ -1,17 +1,18 @@
-//! The contracts of recurring charges. A contract is a paid `contractorder` in the book, so it
-//! survives a restart.
+//! The contracts of recurring charges. A contract is a paid `contractorder` in the book, or an
+//! order of no amount, so it survives a restart.
 
 use crate::faults::RateCounter;
 use crate::test_values::{TestContract, TestValue};
 use crate::web::time;
 use crate::wechatpay::call::{Party, Pay};
+use crate::wechatpay::payer::oauth::issuer;
 use crate::wechatpay::provider::WechatPay;
 use crate::wechatpay::rules::Book;
 use crate::wechatpay::view;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
 
-/// How long a contract is being signed after its payment, under the harsh reading.
+/// How long a contract is being signed after its payer has confirmed, under the harsh reading.
 const SIGNING_MS: u64 = 1_000;
 
 /// How recurring charges behave where the documents are silent or disagree.
@@ -59,6 +60,9 @@ pub(crate) struct Signing {
     pub(super) serial: String,
     pub(super) display_account: String,
     pub(super) notify_url: String,
+    /// Lets a payer sign the plan once more for each value.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) outerid: String,
     /// Whether the response had `contract_result_code=FAIL`. The order can still be paid.
     pub(super) is_rejected: bool,
     /// Whether the payer already had a contract under the plan. No response shows that.
@@ -99,14 +103,23 @@ pub(crate) struct Contracts {
     serials: HashSet<String>,
     /// Each contract's newest charge.
     pub(super) charges: HashMap<String, u32>,
-    /// When each contract's unused notice was sent.
-    pub(super) reminders: HashMap<String, u64>,
+    /// When each contract's unused notice was sent, and its amount.
+    pub(super) reminders: HashMap<String, (u64, i64)>,
+    /// The offers without a payment that a payer has opened, by plan and code.
+    pub(super) opened: HashSet<String>,
     pub(super) rates: HashMap<String, RateCounter>,
 }
 
 /// Qualifies an ID with its merchant.
 pub(super) fn key(party: &Party, id: &[&str]) -> String {
     format!("{}/{}/{}", party.mchid, party.sub_mchid.as_deref().unwrap_or_default(), id.join("/"))
+}
+
+/// Identifies a payer's only contract under a plan. A partner's sub-merchants share its plans, and
+/// a payer is the same person under every appid.
+fn payer_key(party: &Party, signing: &Signing, openid: &str) -> String {
+    let payer = issuer(openid).and_then(|appid| openid.strip_suffix(appid)).unwrap_or(openid);
+    format!("{}/{}/{payer}/{}", party.mchid, signing.plan, signing.outerid)
 }
 
 impl Contracts {
@@ -116,24 +129,31 @@ impl Contracts {
         contracts
     }
 
-    /// Indexes an order. A second call for it changes nothing.
+    /// Indexes an order. A second call for a payment changes nothing.
     pub(super) fn index(&mut self, book: &Book, at: u32) {
         let order = book.order(at);
         let key = |id: &[&str]| key(&order.terms.party, id);
         match &order.terms.papay {
             Some(Papay::Charges(id)) => _ = self.charges.insert(key(&[id]), at),
             Some(Papay::Signs(it))
-                if !it.is_rejected && self.serials.insert(key(&[&it.serial])) =>
+                if !it.is_rejected
+                    && (self.serials.insert(key(&[&it.serial])) || order.is_signing()) =>
             {
                 self.by_code.insert(key(&[&it.plan, &it.code]), at);
-                self.by_payer.entry(key(&[&it.plan, &view::openid(order)])).or_default().push(at);
+                let payer = payer_key(&order.terms.party, it, &view::openid(order));
+                self.by_payer.entry(payer).or_default().push(at);
             }
             _ => {}
         }
     }
 
-    fn of_payer(&self, party: &Party, plan: &str, openid: &str) -> impl Iterator<Item = u32> {
-        self.by_payer.get(&key(party, &[plan, openid])).into_iter().flatten().copied()
+    fn of_payer(
+        &self,
+        party: &Party,
+        signing: &Signing,
+        openid: &str,
+    ) -> impl Iterator<Item = u32> {
+        self.by_payer.get(&payer_key(party, signing, openid)).into_iter().flatten().copied()
     }
 }
 
@@ -145,38 +165,44 @@ impl WechatPay {
     /// The `contract_id` of the contract that an order has signed, which ends with its book index.
     /// The digit before that keeps it from being a part of the order's transaction ID.
     pub(super) fn contract_id(&self, at: u32) -> String {
-        format!("{}7{at:09}", &time::digits(self.base.book.order(at).paid_ms)[..8])
+        format!("{}7{at:09}", &time::digits(self.base.book.order(at).agreed_ms())[..8])
     }
 
     /// When the contract of an order comes into force, or `None` if its payer has not signed it.
     pub(super) fn signed_ms(&self, at: u32) -> Option<u64> {
         let order = self.base.book.order(at);
-        let signing = order.terms.signing().filter(|it| !it.is_rejected && order.paid_ms > 0)?;
+        let signing =
+            order.terms.signing().filter(|it| !it.is_rejected && order.agreed_ms() > 0)?;
         let declines = self.base.args.test_value(order.terms.total) == Some(TestValue::Unsigned);
         // Of a payer's orders that were open together, only the first to be paid signs.
         let payer = view::openid(order);
-        let is_second =
-            self.contracts.of_payer(&order.terms.party, &signing.plan, &payer).any(|it| {
-                let paid_ms = self.base.book.order(it).paid_ms;
-                paid_ms > order.created_ms && (paid_ms, it) < (order.paid_ms, at)
-            });
+        let is_second = self.contracts.of_payer(&order.terms.party, signing, &payer).any(|it| {
+            let agreed_ms = self.base.book.order(it).agreed_ms();
+            agreed_ms > order.created_ms && (agreed_ms, it) < (order.agreed_ms(), at)
+        });
         let lag_ms = if self.is_harsh() { SIGNING_MS } else { 0 };
-        (!declines && !is_second && !signing.is_duplicate).then_some(order.paid_ms + lag_ms)
+        (!declines && !is_second && !signing.is_duplicate).then_some(order.agreed_ms() + lag_ms)
     }
 
-    /// Whether a new order may ask for this contract.
+    /// Whether a new order or offer may ask for this contract.
     pub(super) fn can_sign(&self, pay: &Pay, signing: &Signing) -> bool {
         let Signing { plan, code, serial, .. } = signing;
-        Mode::of_plan(plan).is_some()
-            && !self.contracts.by_code.contains_key(&key(&pay.party, &[plan, code]))
-            && !self.contracts.serials.contains(&key(&pay.party, &[serial]))
+        let is_unused = match self.contracts.by_code.get(&key(&pay.party, &[plan, code])) {
+            // The offer of an ended contract can be signed again.
+            Some(&at) => self.base.book.order(at).is_signing() && !self.is_in_force(at),
+            None => !self.contracts.serials.contains(&key(&pay.party, &[serial])),
+        };
+        Mode::of_plan(plan).is_some() && is_unused
     }
 
-    /// Whether the payer of a new order has a contract in force under this plan.
-    pub(super) fn has_contract(&self, pay: &Pay, plan: &str) -> bool {
+    /// Whether the payer of a new order or offer already has such a contract in force.
+    pub(super) fn has_contract(&self, pay: &Pay, signing: &Signing) -> bool {
         let payer = pay.openid.as_deref().unwrap_or_default();
-        let mut orders = self.contracts.of_payer(&pay.party, plan, payer);
-        orders.any(|at| self.signed_ms(at).is_some() && !self.base.book.order(at).agreement_ended)
+        self.contracts.of_payer(&pay.party, signing, payer).any(|at| self.is_in_force(at))
+    }
+
+    fn is_in_force(&self, at: u32) -> bool {
+        self.signed_ms(at).is_some() && !self.base.book.order(at).agreement_ended
     }
 
     /// Finds the order that has signed a contract, by `contract_id` or else by plan and code.
@@ -188,7 +214,8 @@ impl WechatPay {
             })?,
         };
         let owner = &self.base.book.order(at).terms.party;
-        let is_own = owner.account() == party.account() && owner.appid == party.appid;
+        let is_own =
+            owner.account() == party.account() || !self.is_harsh() && owner.mchid == party.mchid;
         self.signed_ms(at).filter(|_| is_own).map(|_| at)
     }
 

@@ -72,6 +72,16 @@ const SIGN_FIELDS: &[Rule] = &[
     ("time_start", 0, 14),
     ("time_expire", 0, 14),
 ];
+const OFFER_FIELDS: &[Rule] = &[
+    ("plan_id", 1, 28),
+    ("contract_code", 1, 32),
+    ("request_serial", 9, 19),
+    ("contract_display_account", 1, 32),
+    ("notify_url", 1, 256),
+    ("timestamp", 10, 10),
+    ("outerid", 0, 32),
+];
+const PAGE_FIELDS: &[Rule] = &[("version", 3, 3), ("return_web", 0, 1)];
 const CONTRACT_FIELDS: &[Rule] =
     &[("plan_id", 0, 28), ("contract_code", 0, 64), ("contract_id", 0, 32), ("version", 3, 3)];
 const END_FIELDS: &[Rule] = &[("contract_termination_remark", 1, 256)];
@@ -141,12 +151,7 @@ impl Message {
             END_CONTRACT => &[CONTRACT_FIELDS, END_FIELDS],
             _ => &[NONCE, SIGN_TYPE, ORDER_FIELDS],
         })?;
-        let party = Party {
-            mchid: self.get("mch_id").into(),
-            appid: self.get("appid").into(),
-            sub_mchid: self.optional("sub_mch_id"),
-            sub_appid: self.optional("sub_appid"),
-        };
+        let party = self.party();
         let has_partner_path = [APPLY, PARTNER_APPLY, CONTRACT, PARTNER_CONTRACT].contains(&path);
         if has_partner_path && path.contains("/partner/") != party.sub_mchid.is_some() {
             return Err("sub_mch_id");
@@ -164,6 +169,22 @@ impl Message {
             _ => Call::Contract,
         };
         Ok((call, party))
+    }
+
+    /// Parses the message as an offer to sign without paying, for a page or a mini program.
+    pub(super) fn offer(&self, is_page: bool) -> Result<Pay, &str> {
+        self.validate(&[OFFER_FIELDS, if is_page { PAGE_FIELDS } else { &[] }])?;
+        let papay = Some(Papay::Signs(self.contract_terms("notify_url")));
+        Ok(Pay { trade: Trade::Jsapi, papay, ..self.charge(self.party()) })
+    }
+
+    fn party(&self) -> Party {
+        Party {
+            mchid: self.get("mch_id").into(),
+            appid: self.get("appid").into(),
+            sub_mchid: self.optional("sub_mch_id"),
+            sub_appid: self.optional("sub_appid"),
+        }
     }
 
     fn validate(&self, own: &[&[Rule]]) -> Result<(), &str> {
@@ -228,15 +249,20 @@ impl Message {
                 return Err(name);
             }
         }
-        Ok(Signing {
+        Ok(self.contract_terms("contract_notify_url"))
+    }
+
+    fn contract_terms(&self, url_field: &str) -> Signing {
+        Signing {
             plan: self.get("plan_id").into(),
             code: self.get("contract_code").into(),
             serial: self.get("request_serial").into(),
             display_account: self.get("contract_display_account").into(),
-            notify_url: self.get("contract_notify_url").into(),
+            notify_url: self.get(url_field).into(),
+            outerid: self.get("outerid").into(),
             is_rejected: false,
             is_duplicate: false,
-        })
+        }
     }
 }
 

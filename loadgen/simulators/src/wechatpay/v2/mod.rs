@@ -5,6 +5,7 @@ pub(super) mod callback;
 pub(super) mod contracts;
 mod message;
 mod recurring;
+pub(super) mod signing;
 
 use super::account::Account;
 use super::call::{Call, OrderKey, Party, Pay, Trade};

@@ -11,7 +11,7 @@ use crate::wechatpay::global::CLOSED_AFTER_MS;
 use crate::wechatpay::provider::{CallResult, SignedCall, WechatPay};
 use crate::wechatpay::rejection::{
     CONTRACT_NOT_EXIST, FREQUENCY_LIMITED, INVALID_REQUEST, NO_REMINDER, ORDER_ACCEPTED,
-    ORDER_CLOSED, ORDER_PAID, OUTSIDE_HOURS, Rejected,
+    ORDER_CLOSED, ORDER_PAID, OUTSIDE_HOURS, REMINDER_EXISTS, Rejected,
 };
 use crate::wechatpay::rules;
 use serde_json::Value;
@@ -19,6 +19,8 @@ use std::time::Duration;
 
 const CHARGES_PER_SECOND: u64 = 150;
 const DAY_MS: u64 = 86_400_000;
+/// For how many days after its own a notice is valid.
+const REMINDER_DAYS: u64 = 8;
 /// The `err_code` for an unknown contract, whose response has no signature.
 pub(super) const NO_CONTRACT: (&str, &str) = ("-25", "RESULT NULL");
 
@@ -46,7 +48,11 @@ impl WechatPay {
             return Err(ORDER_ACCEPTED.into());
         }
         let (hash, reminder) = (hash64(pay.out_trade_no.as_bytes()), key(&pay.party, &[id]));
-        let reminder_ms = self.contracts.reminders.get(&reminder).copied();
+        let reminded = self.contracts.reminders.get(&reminder).copied();
+        if reminded.is_some_and(|(_, amount)| pay.total > amount) {
+            return Err(Rejected::because(INVALID_REQUEST, "the amount exceeds the notice's"));
+        }
+        let reminder_ms = reminded.map(|(sent_ms, _)| sent_ms);
         self.check_hours(contract.mode, now_ms)?;
         let fails = contract.fails || self.base.payer_faults(pay).declines(hash);
         let end = if fails { State::Payerror } else { State::Success };
@@ -79,15 +85,21 @@ impl WechatPay {
         now_ms: u64,
     ) -> Result<u64, Rejected> {
         let day_ms = self.base.args.wechat.recurring_delay_ms;
-        let day = |ms: u64| (ms + day_ms / 3) / day_ms; // Days begin in Beijing.
         match (contract.mode, reminder_ms) {
             (_, None) if now_ms < contract.signed_ms + day_ms / 2 => Ok(0),
             (Mode::PasswordFree, _) => Ok(0),
             (Mode::Renewal, _) if self.is_harsh() => Ok(day_ms + day_ms * (hash % 12) / 24),
             (Mode::Renewal, _) => Ok(day_ms),
-            (_, Some(ms)) if (day(ms) + 2..=day(ms) + 8).contains(&day(now_ms)) => Ok(0),
+            (_, Some(ms)) if (2..=REMINDER_DAYS).contains(&self.days_between(ms, now_ms)) => Ok(0),
             (Mode::RenewalWithReminder, _) => Err(NO_REMINDER.into()),
         }
+    }
+
+    /// Counts the simulated midnights in Beijing between two times.
+    fn days_between(&self, from_ms: u64, to_ms: u64) -> u64 {
+        let day_ms = self.base.args.wechat.recurring_delay_ms;
+        let day = |ms: u64| (ms + day_ms / 3) / day_ms;
+        day(to_ms).saturating_sub(day(from_ms))
     }
 
     /// Rejects requests at night, unless the simulated day is too short to have one.
@@ -102,6 +114,7 @@ impl WechatPay {
     pub(crate) fn notify_payer(
         &mut self,
         id: &str,
+        amount: i64,
         party: &Party,
         now_ms: u64,
     ) -> Result<CallResult, Rejected> {
@@ -110,7 +123,13 @@ impl WechatPay {
             return Err(Rejected::because(INVALID_REQUEST, "the plan takes no notices"));
         }
         self.check_hours(contract.mode, now_ms)?;
-        self.contracts.reminders.insert(key(party, &[id]), now_ms);
+        let unused = self.contracts.reminders.get(&key(party, &[id]));
+        match unused.filter(|(sent_ms, _)| self.days_between(*sent_ms, now_ms) <= REMINDER_DAYS) {
+            Some((_, sent)) if *sent == amount => return Err(REMINDER_EXISTS.into()),
+            Some(_) => return Err(Rejected::because(INVALID_REQUEST, "another notice is unused")),
+            None => {}
+        }
+        self.contracts.reminders.insert(key(party, &[id]), (now_ms, amount));
         Ok(CallResult::empty())
     }
 
@@ -129,7 +148,7 @@ impl WechatPay {
         let mut terms = Box::new(pay.clone());
         if let Some(Papay::Signs(signing)) = &mut terms.papay {
             signing.is_rejected = is_rejected;
-            signing.is_duplicate = self.has_contract(pay, &signing.plan);
+            signing.is_duplicate = self.has_contract(pay, signing);
         }
         let result = self.process(&(Call::Pay(terms), party.clone(), account.clone()), exchange);
         // A fault may report an error for an order that was booked.
@@ -168,12 +187,25 @@ impl WechatPay {
 
     fn requested_contract(&self, request: &Message, party: &Party) -> Option<u32> {
         let code = ["plan_id", "contract_code"].map(|name| request.get(name));
-        self.find_contract(party, request.get("contract_id"), code)
+        let at = self.find_contract(party, request.get("contract_id"), code)?;
+        let has_appid = self.base.book.order(at).terms.party.appid == party.appid;
+        (has_appid || !self.is_harsh()).then_some(at)
+    }
+
+    /// Under the harsh reading, an offer that its payer has left looks like an ended contract.
+    fn abandoned(&self, request: &Message, party: &Party) -> Outcome {
+        let [plan, code] = ["plan_id", "contract_code"].map(|name| request.get(name));
+        let is_opened = self.contracts.opened.contains(&key(party, &[plan, code]));
+        let mut fields = Message::default();
+        fields.set("plan_id", plan).set("contract_code", code).set("contract_state", 1);
+        if is_opened && self.is_harsh() { Ok(fields) } else { Err(NO_CONTRACT) }
     }
 
     /// `/papay/querycontract`
     pub(super) fn query_contract(&self, request: &Message, party: &Party, now_ms: u64) -> Outcome {
-        let at = self.requested_contract(request, party).ok_or(NO_CONTRACT)?;
+        let Some(at) = self.requested_contract(request, party) else {
+            return self.abandoned(request, party);
+        };
         let signed_ms = self.signed_ms(at).ok_or(NO_CONTRACT)?;
         let state = match self.base.book.order(at).agreement_ended {
             true => 1,
@@ -185,6 +217,10 @@ impl WechatPay {
             .set("contract_state", state)
             .set("contract_signed_time", time::plain(signed_ms))
             .set("contract_expired_time", time::plain(signed_ms + 3_650 * DAY_MS));
+        if state == 1 {
+            // The book does not keep the time at which it ended.
+            fields.set("contract_terminated_time", time::plain(now_ms));
+        }
         Ok(fields)
     }
 
