@@ -84,6 +84,7 @@ mod risk;
 mod sandbox;
 mod shop;
 mod signals;
+mod signing;
 mod simulated_host;
 mod site_health;
 mod snapshot;

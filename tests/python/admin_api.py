@@ -108,6 +108,9 @@ def merchants(api: Api) -> None:
     receiver = SHOP | {"receiver": "MERCHANT_ID:1900000110"}
     api.post("/v1/merchant/receiver/remove", receiver)
     api.post("/v1/merchant/receiver/add", receiver | {"relation": "STORE", "name": "示例门店"})
+    agreement = SHOP | {"signing_id": "unsigned", "sign_scene": "1001"}
+    api.get("/v1/merchant/agreement", agreement)
+    api.post("/v1/merchant/agreement/cancel", agreement)
     link = {"amount": 100, "currency": "CNY", "subject": "Tea", "valid_ms": 600_000}
     created = api.post("/v1/merchant/link/create", SHOP | link)
     api.post("/v1/merchant/link/close", SHOP | {"id": created["id"]})
