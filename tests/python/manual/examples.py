@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import signal
 from pathlib import Path
 from typing import Any
@@ -83,6 +84,8 @@ class Examples:
         self.validate(method, path, response)
         if response.get("state") == "PROCESSING" and (method == "GET" or "executes_by" not in response):
             self.output = json.dumps(self.sandbox.outcome(path.removesuffix("/capture"), ("PROCESSING",)))
+        if path.startswith("agreements/") and "offer" in response:
+            self.sign_offer(path, response)
         if path.startswith("links/") and "url" in response:
             self.pay_link(response["url"])
             self.sandbox.outcome(path, ("OPEN",))
@@ -92,6 +95,15 @@ class Examples:
         kind = "application/problem+json" if "status" in response else "application/json"
         answer = json.dumps(response), method, f"/v1/{path}", response.get("status", 200), kind
         self.api.answer(*answer)  # type: ignore[no-untyped-call]
+
+    def sign_offer(self, path: str, signing: Any) -> None:
+        """Acts as the payer, and stores the account as the page tells its reader to."""
+        wallet = self.sandbox.ready["wallets"][signing["wallet"]]
+        curl = ["curl", "-f", "--cacert", wallet["ca"], f"{wallet['url']}/payer/sign", "-A", "MicroMessenger"]
+        curl += ["-e", "https://shop.example/", "--data-raw", signing["offer"]["data"]]
+        self.sandbox.shell(f"{shlex.join(curl)}\nACCOUNT={signing['account']}")
+        query = f"{path}?sign_scene={signing['sign_scene']}&account={signing['account']}"
+        wait_until("the agreement", lambda: self.sandbox.call("GET", query).get("state") == "ACTIVE")
 
     def pay_link(self, url: str) -> None:
         (self.sandbox.folder / "commands").write_text(f"pay {url}\n")
