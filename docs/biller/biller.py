@@ -214,11 +214,7 @@ class Biller:
         return self.members.update(member, state=state, request=json.dumps(request))
 
     def send_notice(self, member: Member, today: date) -> Member | None:
-        agreement = self.api.call(
-            "POST", member.agreement_path("/notice"), {"amount": member.amount}
-        )
-        if agreement["state"] != "ACTIVE":
-            return None
+        self.api.call("POST", member.agreement_path("/notice"), {"amount": member.amount})
         next_day = str(today + NOTICE_LEAD)
         return self.save(member, "notice sent", notice_day=str(today), next_day=next_day)
 

@@ -85,7 +85,9 @@ class World:
     def agreement(self, method: str, name: str, action: list[str]) -> Any:
         state = self.agreements.setdefault(name, "ACTIVE")
         self.queries[name] += method == "GET"
-        if action == ["notice"] and state == "ACTIVE":
+        if action == ["notice"]:
+            if state != "ACTIVE":
+                return {"code": "NOT_POSSIBLE", "again": "never"}
             self.log.append(f"{self.now:%m-%d} notice")
         return {"state": state, "account": "1/2", "code": "A1", "agreement_no": f"secret-{name}"}
 

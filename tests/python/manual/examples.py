@@ -32,6 +32,9 @@ class Examples:
             "https://shop.example/payswitch": f"http://127.0.0.1:{base + 40}/payswitch",
         }
         sandbox.receiver.respond = self.receive
+        # The example programs are started as from the repository's root.
+        for name in ("docs", ".venv"):
+            (sandbox.folder / name).symlink_to(ROOT / name)
 
     def local(self, text: str) -> str:
         for shown, actual in self.replacements.items():
@@ -177,8 +180,6 @@ class Examples:
     def run_shop(self, commands: str) -> None:
         """Follows the tutorial. Its virtual environment is the one that runs this test."""
         folder = self.sandbox.folder
-        for name in ("docs", ".venv"):
-            (folder / name).symlink_to(ROOT / name)
         exports = re.findall(r"^  export .*\n", (folder / "sandbox.log").read_text(), re.MULTILINE)
         exports.append(f"export PIP_NO_INDEX=1 SHOP_PORT={self.sandbox.port_base + 41}\n: > shop.log\n")
         self.sandbox.shell("".join(exports) + commands.removeprefix("python3 -m venv .venv").strip() + " &> shop.log &")
