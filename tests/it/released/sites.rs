@@ -20,16 +20,16 @@ fn two_of_three_released_sites_raise_their_log_and_end_its_open_work_before_the_
     let _channel = deployment.channel(&[]);
 
     (1..=2).for_each(|site| cluster.start_site(site));
-    (1..=2).for_each(|site| wait_settled(&mut cluster, site));
+    (1..=2).for_each(|site| wait_until_final(&mut cluster, site));
     assert_clean_audit(&cluster);
 
     cluster.start_site(3);
-    wait_settled(&mut cluster, 3);
+    wait_until_final(&mut cluster, 3);
     assert_clean_audit(&cluster);
 }
 
 /// Waits until a site has applied the raise, and the end of all open work.
-fn wait_settled(cluster: &mut Cluster, site: u8) {
+fn wait_until_final(cluster: &mut Cluster, site: u8) {
     cluster.wait_ready(site);
     wait_raised(&cluster.deployment, site);
     wait_until("what was open has ended", || cluster.deployment.total(site, "open") == 0);

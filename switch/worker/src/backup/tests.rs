@@ -349,7 +349,8 @@ fn every_corrupt_truncated_or_missing_file_is_named() {
 fn an_inconsistent_manifest_is_rejected_despite_its_checksum() {
     let fixture = Fixture::backed_up();
     let repository = fixture.repository();
-    let intact = repository.manifest(1).unwrap();
+    // Without pages, which would bring back the entries that an edit removes.
+    let intact = Manifest { index: Some(Vec::new()), ..repository.manifest(1).unwrap() };
     let edits: [fn(&mut Manifest); 5] = [
         |manifest| manifest.shards[0].rows.clear(),
         |manifest| manifest.shards[0].blocks.clear(),

@@ -182,14 +182,16 @@ impl Levels {
 
     /// Announces this site's readable level, and evaluates the other sites' announcements.
     fn update(&mut self, shards: &[Shard], now: Now) {
-        if now.mono_us < self.check_due_us {
+        let Some(first) = shards.first() else { return };
+        let (in_force, floor) = (first.engine.level(), self.settings.floor);
+        // Commands arrive from the floor on, and must not meet a report from before.
+        let has_reached_floor = self.report.in_force < floor && floor <= in_force;
+        if now.mono_us < self.check_due_us && !has_reached_floor {
             return;
         }
         self.check_due_us = now.mono_us + CHECK_EVERY_US;
-        let Some(first) = shards.first() else { return };
-        let in_force = first.engine.level();
         // No shard may have a leader until the responses arrive, so a lost one must not cost long.
-        let is_urgent = shards.iter().any(|it| it.engine.level() < self.settings.floor);
+        let is_urgent = shards.iter().any(|it| it.engine.level() < floor);
         self.announce(if is_urgent { REPLY_AFTER_US } else { ANNOUNCE_EVERY_US }, now);
         let reads = |site| self.readable_level(site, now).unwrap_or(Level::FIRST);
         let possible = sites(members(shards)).map(reads).min();
@@ -199,7 +201,6 @@ impl Levels {
         } else if self.since.is_none_or(|(level, _)| level != possible) {
             self.since = Some((possible, now.mono_us));
         }
-        let floor = self.settings.floor;
         let late = match in_force {
             Level::NEWEST => 0,
             _ if in_force < floor => self.connected_below(floor, shards, now),

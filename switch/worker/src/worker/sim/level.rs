@@ -161,7 +161,7 @@ fn old_cluster(count: u8) -> Sites {
     sites.push(0, merchant);
     run_for(&mut sites, SECOND / 2);
     assert_eq!(log_kinds(&mut sites, 1), ["L", "M"]);
-    sites.setup.levels = PRODUCTION;
+    (sites.setup.levels, sites.setup.tail_bytes_max) = (PRODUCTION, 1 << 20);
     sites
 }
 
@@ -180,6 +180,7 @@ fn a_majority_raises_an_old_log() {
     (0..2).for_each(|site| sites.restart(site));
     disconnect_third(&mut sites);
     run_among(&mut sites, &[0, 1], all_are_led);
+    (0..2).for_each(|site| sites.process(site).shared.cluster_view.route(3).unwrap().set_up(true));
     sites.restart(2);
     sites.run_until(|sites| levels(sites, 2) == [Level::FLOOR; 2]);
 }
@@ -277,7 +278,7 @@ fn a_busy_shard_waits_for_distant_sites_before_its_level_rises() {
 }
 
 #[test]
-fn a_site_must_announce_its_level_again_after_reconnecting() {
+fn a_site_that_has_not_announced_the_next_level_since_it_connected_holds_it_up() {
     let mut sites = led_by_first(3, last_release());
     add_merchants(&mut sites);
     // Site 3 restarts with an older release.
@@ -289,7 +290,7 @@ fn a_site_must_announce_its_level_again_after_reconnecting() {
     let from_us = sites.clock.get();
     sites.run_until(|sites| sites.clock.get() > from_us + SECOND / 10);
     let error = raise_level(&mut sites).unwrap_err();
-    assert!(error.contains("site 3"), "{error}");
+    assert!(error.contains("level 13 is in force") && error.contains("site 3"), "{error}");
     // Once upgraded, site 3 announces its level in response to the leader's announcement.
     sites.old_version = None;
     sites.clock.set(sites.clock.get() + 11 * SECOND);
@@ -297,25 +298,6 @@ fn a_site_must_announce_its_level_again_after_reconnecting() {
     let from_us = sites.clock.get();
     sites.run_until(|sites| sites.clock.get() > from_us + SECOND);
     assert_eq!(raise_level(&mut sites), Ok(newest_in_force()));
-}
-
-#[test]
-fn a_site_that_cannot_read_the_next_level_holds_it_up_and_is_named() {
-    let mut sites = Sites::new(3, last_release());
-    sites.old_version = Some(2);
-    make_first_lead(&mut sites);
-    add_merchants(&mut sites);
-    let error = raise_level(&mut sites).unwrap_err();
-    assert!(error.contains("level 13 is in force") && error.contains("site 3"), "{error}");
-    // Site 3 is upgraded, and announces its level when it connects.
-    sites.old_version = None;
-    sites.clock.set(sites.clock.get() + 11 * SECOND);
-    make_first_lead(&mut sites);
-    let from_us = sites.clock.get();
-    sites.run_until(|sites| sites.clock.get() > from_us + SECOND);
-    assert_eq!(raise_level(&mut sites), Ok(newest_in_force()));
-    let again = raise_level(&mut sites).unwrap();
-    assert!(again.starts_with(&newest_in_force()), "{again}");
 }
 
 #[test]

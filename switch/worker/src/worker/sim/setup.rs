@@ -68,6 +68,8 @@ pub(super) struct Shape {
     pub(super) product: Option<usize>,
     /// Whether the log has exactly three shards, and begins at the newest format level.
     pub(super) is_fixed: bool,
+    /// Whether the sites' clocks differ by no more than a moment.
+    pub(super) has_close_clocks: bool,
     /// Whether logs are compacted, whatever the seed.
     pub(super) compacts: bool,
     /// Whether site 2 has twice the timeouts of the others.
@@ -97,6 +99,7 @@ impl Shape {
             varied: false,
             product: None,
             is_fixed: false,
+            has_close_clocks: false,
             compacts: false,
             mixed_timeouts: false,
             priorities: &[],
@@ -276,7 +279,11 @@ impl Setup {
             client_timeout_us: *random.pick(&[80 * MS, 500 * MS]),
             no_manual,
             tail_bytes_max: *random.pick(&[0, 2 << 10, 1 << 20]),
-            skew_us: if random.percent(30) { 5 * SECOND } else { 150 * MS },
+            skew_us: if random.percent(30) && !shape.has_close_clocks {
+                5 * SECOND
+            } else {
+                150 * MS
+            },
             checkpoint_bytes: 0,
             keep_bytes: 0,
             archives: random.fork().percent(50),

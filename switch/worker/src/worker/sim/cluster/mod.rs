@@ -364,7 +364,9 @@ impl Cluster {
                     |sequence: &u64| shard.engine.needed_payment_read(*sequence).is_some();
                 for sequence in (1..=shadow.stats().orders).filter(is_evicted) {
                     let stored = site.history.state(index as u16, sequence).expect("sound");
-                    let same = stored == Some(shadow.copy_for_record(sequence));
+                    // A row begins with its format level, which may have risen since.
+                    let same =
+                        stored.is_some_and(|it| it[2..] == shadow.copy_for_record(sequence)[2..]);
                     assert!(same, "state of shard {index}: row {sequence} at site {}", at + 1);
                 }
             }

@@ -304,7 +304,8 @@ fn a_site_that_keeps_crashing_is_flapping() {
 fn undrain_and_planned_restarts_stay_quick() {
     let restart = Fault::Stop { site: 1, down_us: 500 * MS };
     for planned in [restart, Fault::Drain { site: 1, for_us: 700 * MS }] {
-        play(steady(), |cluster| {
+        // A site that restarts with a slow clock rightly waits until that has caught up.
+        play(Shape { has_close_clocks: true, ..steady() }, |cluster| {
             cluster.leaders_after(3 * SECOND);
             cluster.inject(flap(7 * SECOND));
             assert_eq!(cluster.leaders_after(7 * SECOND), [2, 2, 3]);
