@@ -89,7 +89,7 @@ impl Fixture {
             engine.evicted_count()
         };
         let is_useful =
-            |all: &Vec<Vec<u8>>| (1..stored(all)).contains(&stored(&all[..all.len() / 2]));
+            |all: &Vec<Vec<u8>>| (2..stored(all)).contains(&stored(&all[..all.len() / 2]));
         let blocks = (0..200).map(scene::blocks).filter(is_useful).nth(nth).unwrap();
         let (scene, dir, meanwhile) = (scene.into(), tempfile::tempdir().unwrap(), Cell::new(None));
         Self {
