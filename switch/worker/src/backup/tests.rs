@@ -89,8 +89,8 @@ impl Fixture {
             engine.evicted_count()
         };
         let is_useful =
-            |all: &Vec<Vec<u8>>| (2..stored(all)).contains(&stored(&all[..all.len() / 2]));
-        let blocks = (0..200).map(scene::blocks).filter(is_useful).nth(nth).unwrap();
+            |all: &Vec<Vec<u8>>| (3..stored(all)).contains(&stored(&all[..all.len() / 2]));
+        let blocks = (0..2_000).map(scene::blocks).filter(is_useful).nth(nth).unwrap();
         let (scene, dir, meanwhile) = (scene.into(), tempfile::tempdir().unwrap(), Cell::new(None));
         Self {
             scene,
