@@ -128,7 +128,7 @@ impl Engine {
             out.replies.push(self.no_channel(merchant, &choice, pay));
             return Ok(());
         };
-        if self.delays_charges(channel) && self.is_full_of_delayed(merchant) {
+        if self.has_delayed_charges(channel) && self.is_full_of_delayed(merchant) {
             return Err(Code::CapacityReached.into());
         }
         self.take_pay_rate(merchant, pay, now)?;

@@ -50,7 +50,7 @@ impl Engine {
         let has_ended = now.wall_us >= self.payable_until_us(order);
         let phase = if has_ended { Phase::Quiet } else { Phase::Open };
         let channel = order.attempt.channel;
-        (self.is_irrevocable(channel) || self.delays_charges(channel)).then_some(phase)
+        (self.is_irrevocable(channel) || self.has_delayed_charges(channel)).then_some(phase)
     }
 
     /// Adjusts `facts` for an irrevocable offer. A provider may forget an order that was opened and

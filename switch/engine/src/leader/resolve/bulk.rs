@@ -73,7 +73,7 @@ impl Engine {
             }
         };
         let is_routine = match order.attempt.state {
-            _ if self.delays_charges(open.channel) => true,
+            _ if self.has_delayed_charges(open.channel) => true,
             AttemptState::Awaiting => !self.is_closing(order, open),
             // A close before the expiry time is not routine: a payer requested it, and is waiting.
             AttemptState::Reversing => {

@@ -48,7 +48,7 @@ impl Engine {
         let max_us = match (subject, state) {
             _ if self.has_lost_records(sequence) => 0,
             (Subject::Attempt(_), AttemptState::Started | AttemptState::Unknown)
-                if !self.delays_charges(channel.id) =>
+                if !self.has_delayed_charges(channel.id) =>
             {
                 u64::MAX
             }
@@ -182,7 +182,7 @@ impl Engine {
         let start_us = match open.subject {
             Subject::Attempt(sequence)
                 if self.state.orders[sequence].attempt.state == AttemptState::Awaiting
-                    || self.delays_charges(open.channel) =>
+                    || self.has_delayed_charges(open.channel) =>
             {
                 open.since_us.max(self.payable_until_mono(sequence, now))
             }

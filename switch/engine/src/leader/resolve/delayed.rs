@@ -26,7 +26,7 @@ const POLL_PERIOD_US: u64 = 3_600_000_000;
 impl Engine {
     /// Whether this channel's charges are delayed.
     #[inline]
-    pub(crate) fn delays_charges(&self, channel: u16) -> bool {
+    pub(crate) fn has_delayed_charges(&self, channel: u16) -> bool {
         self.contract(channel).rules.executes_within_us > 0
             && !self.mutated(Mutation::DelayIsIgnored)
     }
@@ -36,14 +36,14 @@ impl Engine {
     pub(crate) fn executes_until_us(&self, order: &Order) -> Option<u64> {
         let within_us = self.contract(order.attempt.channel).rules.executes_within_us;
         let began_us = order.attempt.began_ms.saturating_mul(1000);
-        self.delays_charges(order.attempt.channel).then(|| began_us.saturating_add(within_us))
+        self.has_delayed_charges(order.attempt.channel).then(|| began_us.saturating_add(within_us))
     }
 
     /// Whether the newest attempt is a delayed charge without an outcome, and is not MANUAL.
     pub(super) fn is_open_delayed(&self, order: &Order) -> bool {
         use AttemptState::{Awaiting, Started, Unknown};
         matches!(order.attempt.state, Started | Unknown | Awaiting)
-            && self.delays_charges(order.attempt.channel)
+            && self.has_delayed_charges(order.attempt.channel)
     }
 
     /// Whether the newest attempt is a delayed charge that waits for its execution.
@@ -54,14 +54,15 @@ impl Engine {
     /// Whether the provider has accepted a delayed charge. Its caller need not wait for more.
     #[inline]
     pub(crate) fn is_accepted_delayed(&self, order: &Order) -> bool {
-        order.attempt.state == AttemptState::Awaiting && self.delays_charges(order.attempt.channel)
+        order.attempt.state == AttemptState::Awaiting
+            && self.has_delayed_charges(order.attempt.channel)
     }
 
     /// Whether a "not found" begins the wait of a charge whose acceptance was lost, so that its
     /// appid is logged. A restore's query comes too late to know that appid.
     pub(crate) fn waits_unconfirmed(&self, sequence: u64, statement: &Statement) -> bool {
         code::appid(&statement.channel_ref).is_some()
-            && self.delays_charges(self.state.orders[sequence].attempt.channel)
+            && self.has_delayed_charges(self.state.orders[sequence].attempt.channel)
             && !self.may_have_been_paid(sequence)
     }
 
@@ -70,7 +71,7 @@ impl Engine {
     #[inline]
     pub(crate) fn is_too_late_to_send(&self, order: &Order, now: Now) -> bool {
         let age_us = now.wall_us.saturating_sub(order.attempt.began_ms.saturating_mul(1000));
-        self.delays_charges(order.attempt.channel)
+        self.has_delayed_charges(order.attempt.channel)
             && age_us > self.contract(order.attempt.channel).max_msg_life_us
     }
 
@@ -110,7 +111,7 @@ impl Engine {
     pub(crate) fn is_full_of_delayed(&self, merchant: u32) -> bool {
         let own = self.leader.resolver.delayed_by_merchant.get(&merchant).copied().unwrap_or(0);
         let cases = self.leader.resolver.per_channel.iter();
-        let delayed = cases.filter(|(channel, _)| self.delays_charges(**channel));
+        let delayed = cases.filter(|(channel, _)| self.has_delayed_charges(**channel));
         delayed.map(|(_, count)| u64::from(*count)).sum::<u64>() + own / 4
             >= self.resident_max() / 4
     }

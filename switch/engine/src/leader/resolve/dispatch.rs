@@ -1,20 +1,13 @@
-//! Sends the next request of each case that is due. A *case* is the leader's state for one open
+//! Gives each case that is due its turn to send. A *case* is the leader's state for one open
 //! charge attempt or refund, and its *plan* is its schedule of queries. Due cases queue at their
 //! channel until it has capacity and *budget* (its limit on queries and retries per second). *Bulk*
 //! work, such as routine polls, waits in a separate backlog.
 
-use super::{FirstCopy, Subject};
-use crate::config::ChannelConfig;
+use super::Subject;
 use crate::input::{Now, Operation};
-use crate::order::{AttemptState, CancelCause};
 use crate::{Engine, Outputs};
-use protocol::code::RefundState;
 use switch_contract::query_wait_max_us;
 
-const HELD_ADVICE: &str = "its channel is held since a restore: if the provider's bill shows that the \
-    money was already refunded, decide it as moved; only then end the hold with the steps in \
-    `payswitch admin status` (docs/providers/setup.md#held-channels)";
-const NOT_RESUMED_ADVICE: &str = "it is sent after `payswitch admin restore resume`";
 /// Bulk work gets at least one in this many requests of a channel's budget.
 const BULK_EVERY: u64 = 10;
 
@@ -161,179 +154,6 @@ impl Engine {
                 }
                 self.send_next(case, is_bulk, now, out);
             }
-        }
-    }
-
-    /// Sends the request that this case needs next.
-    pub(super) fn send_next(&mut self, case: u32, is_bulk: bool, now: Now, out: &mut Outputs) {
-        let due_us = self.end_wait(case, now).unwrap_or(now.mono_us);
-        let (turn, before) = ((self.lane_of(case, now), is_bulk, due_us), out.sends.len());
-        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
-        open.queued = false;
-        let (subject, channel_id) = (open.subject, open.channel);
-        // The earlier request is superseded, but its late response still counts.
-        if open.requests.end().is_some() {
-            self.release_request(case, channel_id);
-        }
-        if let Subject::FollowUp(slot) = subject
-            && self.resolve_by_list(slot, now, out)
-        {
-            return self.schedule_deadline(case, now);
-        }
-        let Some(channel) = self.channel(channel_id) else { return };
-        let Some(operation) = self.next_operation(case, channel, now) else {
-            self.resume_follow_up(case, now, out);
-            return self.schedule_deadline(case, now);
-        };
-        // An offer needs no last query, because closing it cannot undo a payment.
-        let is_direct_query = operation == Operation::Query && !self.is_polled(channel_id);
-        let is_last = is_direct_query && self.is_last_query(case, now);
-        // Other queries time out sooner, because a barcode's payer is waiting for the next one. A
-        // response after the timeout still counts.
-        let has_short_timeout = is_direct_query && !is_last;
-        let full_timeout = channel.reply_timeout_us;
-        let timeout = if has_short_timeout { channel.overdue_us() } else { full_timeout };
-        if operation == Operation::FollowUp && self.awaits_resume() {
-            return self.retry_follow_up_later(case, Some(NOT_RESUMED_ADVICE), now);
-        }
-        if operation == Operation::FollowUp && self.is_held(channel_id) {
-            return self.retry_follow_up_later(case, Some(HELD_ADVICE), now);
-        }
-        let is_manual = |it: u64| self.state.orders[it].attempt.state == AttemptState::Manual;
-        let delays_decision =
-            channel.queryable && matches!(subject, Subject::Attempt(it) if is_manual(it));
-        let life_us = channel.max_msg_life_us;
-        if operation == Operation::FollowUp
-            && (self.postpone_follow_up(case, now) || self.unpark(case, turn, now, out))
-        {
-            return;
-        }
-        self.count_ignored_query(case, now);
-        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
-        let (again, phase) = (open.sends.any(), open.quiet.on_send(operation, life_us, now));
-        match operation {
-            Operation::Charge => {
-                open.retries.set_next(false);
-                open.first_copy = FirstCopy::MaybeSent;
-                open.departed_us = now.mono_us + timeout;
-            }
-            Operation::FollowUp => {
-                open.recovery = None;
-                open.sends.on_sent(now);
-                open.retries.on_sent();
-                open.window.on_copy_sent();
-                if open.retries.was_rejected() {
-                    open.step = 0;
-                }
-            }
-            Operation::Query => {
-                open.reversal.reverse_next();
-                open.requests.count_query(is_last, full_timeout, now);
-            }
-            Operation::Reverse => {
-                let effect_by_us =
-                    delays_decision.then(|| open.on_manual_reversal(life_us.max(timeout), now));
-                open.recovery = None;
-                open.sends.on_sent(now);
-                open.reversal.on_sent(
-                    &self.config.channels[usize::from(channel_id) - 1],
-                    effect_by_us,
-                    now,
-                );
-            }
-            Operation::QueryFollowUp => {}
-        }
-        open.requests.on_sent(operation, now);
-        open.backoff.on_request_sent();
-        if let Some(live) = self.live_channel(channel_id) {
-            live.in_flight += 1;
-        }
-        self.leader.resolver.schedule(case, now.mono_us + timeout);
-        let priority = self.take_slot(case, turn);
-        self.on_poll_sent(case, now);
-        match subject {
-            Subject::Attempt(sequence) => {
-                let order = &self.state.orders[sequence];
-                let phase = self
-                    .phase_by_deadline(order, now)
-                    .filter(|_| operation != Operation::Charge)
-                    .unwrap_or(phase);
-                self.send_in_phase(
-                    phase,
-                    channel_id,
-                    (sequence, order.attempt.ordinal),
-                    operation,
-                    out,
-                );
-            }
-            Subject::FollowUp(slot) => self.send_follow_up(channel_id, slot, operation, again, out),
-        }
-        out.sends[before..].iter_mut().for_each(|send| send.priority = priority);
-    }
-
-    /// Returns the case's next operation, or `None` if it has nothing to send now.
-    pub(super) fn next_operation(
-        &self,
-        case: u32,
-        channel: &ChannelConfig,
-        now: Now,
-    ) -> Option<Operation> {
-        let open = self.leader.resolver.cases.get(case)?;
-        let sequence = match open.subject {
-            Subject::FollowUp(slot) => {
-                let refund = self.state.orders.follow_ups.get(slot)?;
-                if refund.live.ending || !refund.is_open() || self.follow_up_is_unsendable(case) {
-                    return None;
-                }
-                // Only query: operators may be about to declare a MANUAL refund failed, and a
-                // profit share may have failed in the records that a restore lost.
-                if refund.state == RefundState::Manual || self.is_restored_share(refund) {
-                    return channel.queryable.then_some(Operation::QueryFollowUp);
-                }
-                // A refund ID moves money only once, so without queries the refund is resent.
-                let again = open.retries.is_next() || !channel.queryable;
-                return Some(if again { Operation::FollowUp } else { Operation::QueryFollowUp });
-            }
-            Subject::Attempt(sequence) => sequence,
-        };
-        let order = &self.state.orders[sequence];
-        if order.live.ending || order.live.cancelling != CancelCause::None {
-            return None;
-        }
-        let wanted = !order.cancel.is_cancel() && !order.expired(now.wall_us);
-        match order.attempt.state {
-            AttemptState::Reversing if open.reversal.needs_query() && channel.queryable => {
-                Some(Operation::Query)
-            }
-            AttemptState::Reversing if self.reverses_too_soon(sequence, open, now) => {
-                Some(Operation::Query)
-            }
-            AttemptState::Reversing => Some(Operation::Reverse),
-            // This leader repeats a close only if it was not sent, or if a query has found the
-            // order still open.
-            _ if self.wants_close(order)
-                && !open.reversal.may_have_arrived()
-                && !open.reversal.needs_query() =>
-            {
-                Some(Operation::Reverse)
-            }
-            AttemptState::Started | AttemptState::Unknown | AttemptState::Awaiting => {
-                let may_resend = channel.idempotent_pay
-                    && !order.live.in_flight
-                    && !self.may_have_been_paid(sequence);
-                let resends = may_resend && (open.retries.is_next() || !channel.queryable);
-                if wanted && (resends || open.first_copy == FirstCopy::Unsent) {
-                    return Some(Operation::Charge);
-                }
-                channel.queryable.then_some(Operation::Query)
-            }
-            AttemptState::Manual if open.retries.is_next() && order.attempt.reversal_started => {
-                Some(Operation::Reverse)
-            }
-            AttemptState::Manual if channel.queryable => Some(Operation::Query),
-            // The reversal is in the log, so it may be sent again.
-            AttemptState::Manual if order.attempt.reversal_started => Some(Operation::Reverse),
-            _ => None,
         }
     }
 }

@@ -20,6 +20,7 @@ mod isolation;
 mod maintenance;
 mod manual;
 mod missing;
+mod next_request;
 mod parking;
 mod polls;
 mod quiet_period;

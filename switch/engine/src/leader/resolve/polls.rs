@@ -41,7 +41,7 @@ pub(super) fn until_next_poll(order: &Order, period_us: u64, now_us: u64) -> u64
 impl Engine {
     /// Whether a channel's charges normally stay open, so that queries about them are routine.
     pub(super) fn is_polled(&self, channel: u16) -> bool {
-        self.has_offers(channel) || self.delays_charges(channel)
+        self.has_offers(channel) || self.has_delayed_charges(channel)
     }
 
     /// Whether a payment only waits for its payer, or for its delayed charge to execute.
@@ -66,7 +66,8 @@ impl Engine {
         let Subject::Attempt(sequence) = open.subject else { return };
         let order = &self.state.orders[sequence];
         let is_unpaid = self.only_waits(order, now);
-        let merchant = (is_unpaid && self.delays_charges(open.channel)).then_some(order.merchant);
+        let merchant =
+            (is_unpaid && self.has_delayed_charges(open.channel)).then_some(order.merchant);
         let resolver = &mut self.leader.resolver;
         if let Some(open) = resolver.cases.get_mut(case) {
             let was_unpaid = std::mem::replace(&mut open.is_unpaid, is_unpaid);

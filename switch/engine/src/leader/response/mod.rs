@@ -549,7 +549,7 @@ impl Engine {
         if self.may_have_been_paid(sequence) {
             facts = facts.after_restore(statement.class);
         }
-        if self.delays_charges(channel.id) {
+        if self.has_delayed_charges(channel.id) {
             return facts.of_delayed(phase);
         }
         if self.is_irrevocable(channel.id) { self.facts_of_offer(facts, phase) } else { facts }
@@ -618,7 +618,7 @@ impl Engine {
         let cancel = order.effective_cancel();
         match to {
             // Nobody is asked to act on a delayed charge.
-            AttemptState::Awaiting if self.delays_charges(order.attempt.channel) => {
+            AttemptState::Awaiting if self.has_delayed_charges(order.attempt.channel) => {
                 (OrderState::Processing, Reason::None)
             }
             AttemptState::Awaiting => (OrderState::WaitPayer, Reason::None),
