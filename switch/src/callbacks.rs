@@ -208,11 +208,29 @@ impl Receiver {
             UNVERIFIED
         })?;
         provider.link.state().clear_undecryptable(&callback.account);
+        if callback.needs_query() {
+            return self.start_query(provider, charge, &callback).await;
+        }
         let counts = match callback.reports_failure(provider.product) {
             true => self.trusts_failures(charge.shard, provider.id).await.ok_or(NOT_YET)?,
             false => callback.reports_payment() || callback.outcome.refunded_total.is_some(),
         };
         if counts { self.record(provider, charge, &callback).await } else { Ok(()) }
+    }
+
+    /// Has the leader query an open charge. Nothing is recorded, because polls would find the same.
+    async fn start_query(
+        &self,
+        provider: &CallbackChannel,
+        charge: OperationId,
+        callback: &Callback,
+    ) -> Result<(), Rejection> {
+        let known = self.read_charge(charge).await;
+        if known.is_none_or(|(it, ..)| it.is_final || !is_about(callback, &it, provider)) {
+            return Ok(());
+        }
+        let input = Input::Evidence { operation: charge, evidence: evidence(callback) };
+        self.items.send((charge.shard, Item::Input(input))).await.map_err(|_| NOT_YET)
     }
 
     /// After a restore, a failure may be that of a lost charge, whose retry has the same ID and can

@@ -5,7 +5,7 @@ use data_encoding::BASE32_NOPAD;
 use protocol::channel::ChannelStatus;
 use protocol::id::{ChannelNo, OutTradeNo};
 use protocol::money::Currency;
-use switch_contract::OperationId;
+use switch_contract::{Evidence, OperationId};
 
 /// Encodes an operation ID for its callback URL, as 13 characters of base32.
 pub fn encode_operation(id: OperationId) -> String {
@@ -58,9 +58,14 @@ impl Callback {
         product.delays_charges() && self.outcome.status == ChannelStatus::Declined
     }
 
+    /// Whether the callback is about a delayed charge, but does not say what became of it.
+    pub fn needs_query(&self) -> bool {
+        (self.outcome.status, self.outcome.detail) == (ChannelStatus::Unavailable, Evidence::FOUND)
+    }
+
     /// Whether the callback reports that the payer has paid. Others are dropped, unless they have a
-    /// refund total or [`Self::reports_failure`]: their age is unknown, and queries find the same
-    /// facts.
+    /// refund total, [`Self::reports_failure`] or [`Self::needs_query`]: their age is unknown, and
+    /// queries find the same facts.
     pub fn reports_payment(&self) -> bool {
         self.refund_no.is_none() && self.outcome.status == ChannelStatus::Success
     }

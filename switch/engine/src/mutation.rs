@@ -66,6 +66,8 @@ pub enum Mutation {
     DecisionIgnoresTransit,
     /// A delayed charge is resolved like one that executes at once.
     DelayIsIgnored,
+    /// A delayed charge that was repeated is declined when any of its copies is.
+    RejectedRepeatDeclines,
 }
 
 impl Engine {

@@ -61,8 +61,8 @@ object! {
         /// provider has returned them. Show it only to the payer: whoever has it can pay.
         #[serde(skip_serializing_if = "Option::is_none")]
         offer: Option<ForPayer>,
-        /// Human-readable advice when the offer expires before the payment does. In code, check for
-        /// the state `WAIT_PAYER` with the reason `EXPIRED`.
+        /// Human-readable advice: the offer has expired before the payment (in code, check for the
+        /// state `WAIT_PAYER` with the reason `EXPIRED`), or no acceptance of a renewal was seen.
         #[serde(skip_serializing_if = "Option::is_none")]
         advice: Option<String>,
         /// When the state became final, Unix milliseconds.
@@ -177,7 +177,7 @@ impl Payment {
         Self {
             offer,
             warning: None,
-            advice: has_ended.then(|| OFFER_ENDED.to_owned()),
+            advice: has_ended.then(|| OFFER_ENDED.to_owned()).or(Detail::of(parts).map(|it| it.0)),
             state: PaymentState::of(reply.state, parts),
             reason: Named(reply.reason),
             r#final: reply.state.is_final(),

@@ -144,6 +144,10 @@ impl Narrator {
                 "The payment of {amount} is cancelled, but {channel} may still execute its charge. \
                  payswitch would then refund it."
             ),
+            false if self.order.lacks_acceptance => format!(
+                "No acceptance of the payment of {amount} was seen, but {channel} may still \
+                 execute its charge."
+            ),
             false => {
                 format!("The payment of {amount} is waiting for {channel} to execute its charge.")
             }

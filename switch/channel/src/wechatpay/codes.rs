@@ -90,6 +90,8 @@ pub(super) const RECURRING: Table = &[
     ("CONTRACTERROR", Declined(PayerInvalid)),
     ("CONTRACTNOTEXIST", Declined(PayerInvalid)),
     ("INVALIDREQUEST", Declined(ChannelDeclined)),
+    ("NOAUTH", Declined(ChannelDeclined)),
+    ("NOTENOUGH", Declined(InsufficientFunds)),
     ("ORDERACCEPTED", InDoubt),
     ("ORDERCLOSED", Declined(ChannelDeclined)),
     ("ORDERNOTEXIST", NotFound),
@@ -98,6 +100,7 @@ pub(super) const RECURRING: Table = &[
     ("RULELIMIT", Declined(ChannelRisk)),
     ("SIGNERROR", Declined(ChannelDeclined)),
     ("SYSTEMERROR", InDoubt),
+    ("TRADEERROR", Declined(ChannelDeclined)),
 ];
 
 /// The causes for which an accepted recurring charge fails.

@@ -107,6 +107,8 @@ pub(super) struct Leader {
     pub(super) abandoned: Abandoned,
     /// The trace numbers (STANs) that card requests have taken, proposals included.
     pub(super) traces: Traces,
+    /// The sequence of the first payment that this leader accepts.
+    first_sequence: u64,
     /// Whether the leader lacks its lease, and so can send nothing to providers.
     lacks_lease: bool,
 }
@@ -160,6 +162,7 @@ impl Engine {
         self.site.late_successes.clear();
         self.state.reset_admission();
         self.leader.traces = self.state.traces.clone();
+        self.leader.first_sequence = self.state.orders.committed;
         self.propose_channel_names(now, out);
         self.begin_resuming(now, out);
         // A new leader does not know which subscriber has which event, so it sends them all.

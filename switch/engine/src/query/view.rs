@@ -14,6 +14,9 @@ use protocol::money::Currency;
 use std::sync::Arc;
 use switch_contract::advice::{AWAIT_SALES, TOP_UP, TOP_UP_AND_REPEAT, UNFREEZE};
 
+const NO_ACCEPTANCE: &str = "no acceptance of this charge was seen, but the provider may still \
+    execute it: do not charge the payer under another order ID before this payment is final";
+
 /// The statistics of one shard's engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
@@ -131,6 +134,8 @@ pub struct OrderView {
     pub time_expire_ms: u64,
     /// Until when its delayed charge may execute, in Unix milliseconds, while it waits for that.
     pub executes_by_ms: Option<u64>,
+    /// Whether that charge waits although no response has shown that the provider accepted it.
+    pub lacks_acceptance: bool,
     /// Whether the payment is cancelled.
     pub is_cancelled: bool,
     /// Attempts, oldest first.
@@ -294,7 +299,13 @@ impl Engine {
                 .awaits_capture(sequence, self.now.wall_us)
                 .then_some(Authorised(order.amount)),
             rare: self.executes_by_ms(order).map(|ms| {
-                Box::new(RareParts { executes_by: Some(ExecutesBy(ms)), ..RareParts::default() })
+                let advice = self.lacks_acceptance(order, self.now).then_some(NO_ACCEPTANCE);
+                let detail = advice.map(|it| protocol::message::Detail(it.into()));
+                Box::new(RareParts {
+                    executes_by: Some(ExecutesBy(ms)),
+                    detail,
+                    ..RareParts::default()
+                })
             }),
             ..fields.into()
         }
@@ -501,6 +512,7 @@ impl Engine {
             finished_at_ms: order.finished_ms,
             time_expire_ms: order.time_expire_ms,
             executes_by_ms: self.executes_by_ms(order),
+            lacks_acceptance: self.lacks_acceptance(order, self.now),
             is_cancelled: order.cancel.is_cancel(),
             attempts: (1..=order.attempt.ordinal)
                 .filter_map(|ordinal| self.state.orders.attempt(sequence, ordinal))

@@ -182,6 +182,16 @@ impl Engine {
         breakers.trip(self.breaker_scope(channel, merchant, account))
     }
 
+    /// Returns for how many milliseconds a merchant's delayed charges must wait, because the provider
+    /// rejects its account. A rejection without a signature proves nothing, so each charge that
+    /// met one would be stranded until its deadline.
+    pub(crate) fn account_wait_ms(&self, channel: u16, merchant: u32) -> Option<u32> {
+        let source = self.current_scope(channel, merchant);
+        let until_us = self.breakers(channel)?.blocked_until_us(source)?;
+        let left_us = until_us.checked_sub(self.now.mono_us).filter(|it| *it > 0)?;
+        Some(left_us.div_ceil(1000) as u32)
+    }
+
     /// Lets a new payment take an unhealthy channel whose trial is due, and returns that channel.
     #[inline]
     pub(crate) fn offer_trial(

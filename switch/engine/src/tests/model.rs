@@ -88,6 +88,15 @@ mod delayed {
 
     #[test]
     #[cfg_attr(not(debug_assertions), ignore = "a release build cannot break a rule")]
+    fn a_lost_acceptance_whose_repeat_is_rejected_is_among_the_first_seeds() {
+        let mutation = Some(Mutation::RejectedRepeatDeclines);
+        let run = |seed| violation(|| run_seed(seed, shape(seed), mutation, false));
+        let is_caught = |seed| run(seed).is_err_and(|it| it.contains("while its payer can pay"));
+        assert!((0..FIRST_SEEDS / 4).any(is_caught));
+    }
+
+    #[test]
+    #[cfg_attr(not(debug_assertions), ignore = "a release build cannot break a rule")]
     fn search() {
         let search = Search {
             package: "switch-engine",

@@ -7,6 +7,7 @@ use crate::{
 };
 use protocol::id::ChannelNo;
 use protocol::money::Currency;
+use switch_contract::Evidence;
 
 /// Builds the reply to a callback, which WeChat Pay repeats until it gets `SUCCESS`.
 pub(crate) fn reply(outcome: Result<(), (u16, &str)>) -> CallbackReply {
@@ -36,14 +37,15 @@ pub(in crate::wechatpay) fn read(
         }
         id => ChannelNo::parse(id.unwrap_or_default().as_bytes()).map_err(|_| unreadable)?,
     };
-    let outcome = outcome(wechat.product, &fields, currency);
+    let detail = if *wechat.product == AGREEMENT { Evidence::FOUND } else { 0 };
+    let unclear = ProviderReply { detail, ..ProviderReply::inconclusive(currency) };
     Ok(Callback {
         account,
         charge_no,
         refund_no: None,
         begun_s: None,
         order: fields.get("attach").and_then(|it| order_id_in(it.as_bytes())),
-        outcome: outcome.unwrap_or(ProviderReply::inconclusive(currency)),
+        outcome: outcome(wechat.product, &fields, currency).unwrap_or(unclear),
     })
 }
 

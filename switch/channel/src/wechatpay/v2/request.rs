@@ -44,12 +44,7 @@ impl Caller<'_> {
             (kind::REVERSE, Some(certificate)) => {
                 Call::SendAs(sign("/secapi/pay/reverse", Vec::new()), certificate.clone())
             }
-            (kind::REVERSE, None) if *product == SIGN_ORDER => {
-                Call::Send(sign("/pay/closeorder", Vec::new()))
-            }
-            (kind::REVERSE, None) => {
-                return Err(Unsent::Unsupported("a recurring charge cannot be reversed"));
-            }
+            (kind::REVERSE, None) => Call::Send(sign("/pay/closeorder", Vec::new())),
             _ => Call::Send(sign(QUERY, Vec::new())),
         })
     }

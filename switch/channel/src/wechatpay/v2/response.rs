@@ -140,7 +140,7 @@ fn error(sent: &SentRequest<'_>, code: &str, is_throttled: bool) -> ProviderRepl
         (kind::CHARGE, _) if *product == SIGN_ORDER && code == "ORDERPAID" => {
             return ProviderReply { status: ChannelStatus::Success, ..inconclusive };
         }
-        (kind::CHARGE, _) if code == "USERPAYING" => {
+        (kind::CHARGE, _) if code == "USERPAYING" && *product != AGREEMENT => {
             ProviderReply { detail: Evidence::FOUND, ..inconclusive }
         }
         (kind::QUERY, NotFound) => {

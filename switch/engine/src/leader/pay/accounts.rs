@@ -152,14 +152,17 @@ impl Engine {
             receiver: None,
             method: order.method,
             scene: order.scene,
-            channel_ref: match operation == Operation::Query && attempt.has_appid() {
+            channel_ref: match matches!(operation, Operation::Query | Operation::Reverse)
+                && attempt.has_appid()
+            {
                 true => attempt.channel_ref,
                 false => attempt.reference().0,
             },
             reason: None,
             mch_id: self.state.merchants.at(order.merchant).merchant.mch_id,
             out_trade_no: order.out_trade_no,
-            may_be_retry: reverses_purchase && !self.is_only_copy(order.live.case),
+            may_be_retry: reverses_purchase && !self.is_only_copy(order.live.case)
+                || operation == Operation::Charge && self.is_repeated(sequence),
             card,
             payer: payer.map(|payer| (order.method, order.scene, Arc::clone(payer))),
         }))

@@ -128,14 +128,22 @@ impl Engine {
             out.replies.push(self.no_channel(merchant, &choice, pay));
             return Ok(());
         };
-        if self.has_delayed_charges(channel) && self.is_full_of_delayed(merchant) {
-            return Err(Code::CapacityReached.into());
+        if self.has_delayed_charges(channel) {
+            self.admit_delayed(merchant, channel)?;
         }
         self.take_pay_rate(merchant, pay, now)?;
         self.count_admitted(&choice, trial, merchant, &pay.digest);
         self.site.skips.record(&pay.digest, 1, &choice, channel, now);
         self.begin(merchant, channel, pay, now, out);
         Ok(())
+    }
+
+    fn admit_delayed(&self, merchant: u32, channel: u16) -> Result<(), PayError> {
+        if let Some(wait_ms) = self.account_wait_ms(channel, merchant) {
+            let why = "the provider rejects the merchant's account for recurring charges";
+            return Err(PayError::from(Rejected(Code::ChannelUnavailable, wait_ms)).because(why));
+        }
+        if self.is_full_of_delayed(merchant) { Err(Code::CapacityReached.into()) } else { Ok(()) }
     }
 
     /// The rejection of a payment that no channel takes.

@@ -72,8 +72,10 @@ impl Engine {
                 return is_routine.then(|| (self.state.orders[it.sequence].merchant, work));
             }
         };
+        let is_repeat = matches!(open.subject, Subject::Attempt(it) if self.will_repeat(it, now));
         let is_routine = match order.attempt.state {
-            _ if self.has_delayed_charges(open.channel) => true,
+            // A repeat has only a short time, so it does not wait behind polls.
+            _ if self.has_delayed_charges(open.channel) => !is_repeat,
             AttemptState::Awaiting => !self.is_closing(order, open),
             // A close before the expiry time is not routine: a payer requested it, and is waiting.
             AttemptState::Reversing => {

@@ -5,16 +5,19 @@
 //! found" proves nothing, and nothing is in doubt. The deadline and the times of the polls follow
 //! from the log, so every leader computes the same ones. `time_expire` limits only the sending.
 //!
+//! A charge that is still open after its deadline blocks its agreement's next one, so it is closed.
+//! The close is not logged: it cannot undo a payment, and only a later query decides.
+//!
 //! The account's appid may change meanwhile, and the provider may hide the charge from a query
 //! under another. So the record that begins the wait stores the appid, for all later queries.
 
 use super::polls::until_next_poll;
 use super::{Case, Resolver, Subject};
 use crate::config::EXECUTES_WITHIN_MAX_US;
-use crate::input::{Now, Phase};
-use crate::leader::{Facts, Statement};
-use crate::order::{AttemptState, Order};
-use crate::{Engine, Mutation};
+use crate::input::{Evidence, Now, OperationId, Phase};
+use crate::leader::{AttemptOp, Facts, Statement};
+use crate::order::{AttemptState, Class, Order};
+use crate::{Engine, Mutation, Outputs};
 use protocol::code::Scene;
 use switch_contract::code;
 
@@ -64,6 +67,55 @@ impl Engine {
         code::appid(&statement.channel_ref).is_some()
             && self.has_delayed_charges(self.state.orders[sequence].attempt.channel)
             && !self.may_have_been_paid(sequence)
+            && !self.will_repeat(sequence, self.now)
+    }
+
+    /// Whether a delayed charge waits although nothing shows that the provider has accepted it.
+    pub(crate) fn lacks_acceptance(&self, order: &Order, now: Now) -> bool {
+        let is_accepted = order.attempt.state == AttemptState::Awaiting
+            && order.attempt.class == Class::Pending
+            || self.case_is_known(order.live.case);
+        self.awaits_execution(order, now) && !order.live.in_flight && !is_accepted
+    }
+
+    /// Returns what a response about a delayed charge proves. Plans a close if the charge is open
+    /// after its deadline.
+    pub(crate) fn classify_delayed(
+        &mut self,
+        sequence: u64,
+        request: AttemptOp,
+        statement: &Statement,
+    ) -> Class {
+        let case = self.state.orders[sequence].live.case;
+        if (request, statement.class, statement.phase)
+            == (AttemptOp::Query, Class::Pending, Phase::Quiet)
+            && let Some(open) = self.leader.resolver.cases.get_mut(case)
+        {
+            open.is_close_due = true;
+        }
+        if request == AttemptOp::Reverse { Class::Silent } else { statement.class }
+    }
+
+    /// Handles a callback that names a delayed charge but no outcome: a query may find one.
+    /// Returns whether the evidence was such a callback.
+    #[inline]
+    pub(crate) fn query_after_callback(
+        &mut self,
+        id: OperationId,
+        evidence: &Evidence,
+        now: Now,
+        out: &mut Outputs,
+    ) -> bool {
+        let Evidence::Response { detail: Evidence::FOUND, charge_no, .. } = evidence else {
+            return false;
+        };
+        let attempt = &self.state.orders[id.sequence].attempt;
+        let is_delayed = self.has_delayed_charges(attempt.channel);
+        if is_delayed && *charge_no == self.state.orders.charge_id(id.sequence, attempt.ordinal) {
+            self.note_copy_result(self.state.orders[id.sequence].live.case, evidence);
+            self.query_soon(id.sequence, now, out);
+        }
+        is_delayed
     }
 
     /// Whether a delayed charge that was never sent is too old to send. The provider counts its

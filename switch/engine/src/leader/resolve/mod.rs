@@ -16,7 +16,6 @@ mod delayed_follow_ups;
 mod dispatch;
 mod inherited;
 mod isolation;
-
 mod maintenance;
 mod manual;
 mod missing;
@@ -24,6 +23,7 @@ mod next_request;
 mod parking;
 mod polls;
 mod quiet_period;
+mod renewals;
 mod repeats;
 mod requests;
 mod result_codes;
@@ -116,6 +116,9 @@ pub(crate) struct Case {
     is_parking: bool,
     backoff: throttled::Backoff,
     first_copy: FirstCopy,
+    repeats: renewals::Repeats,
+    /// Whether a query after its deadline has shown the delayed charge open, since the last close.
+    is_close_due: bool,
     /// Until when polls are skipped while callbacks work.
     skip_until_us: u64,
     /// Until when no poll is skipped, because a caller has queried the payment.
@@ -266,6 +269,8 @@ impl Engine {
             is_parking: false,
             backoff: throttled::Backoff::default(),
             first_copy: FirstCopy::MaybeSent,
+            repeats: renewals::Repeats::default(),
+            is_close_due: false,
             skip_until_us: 0,
             wanted_until_us: 0,
             is_unpaid: false,
@@ -463,7 +468,8 @@ impl Engine {
 
     /// Returns how long the plan waits before its next request, in microseconds.
     fn pause(&self, open: &Case, now: Now) -> u64 {
-        if let Some(pause_us) = self.delayed_pause_us(open, now) {
+        let repeat_us = self.repeat_pause_us(open.subject, now);
+        if let Some(pause_us) = repeat_us.or_else(|| self.delayed_pause_us(open, now)) {
             return pause_us;
         }
         let channel = self.channel(open.channel);

@@ -31,7 +31,7 @@ impl Case {
         let Request { operation, timeout_us, .. } = request;
         let phase = self.quiet.on_send(operation, channel.max_msg_life_us, now);
         match operation {
-            Operation::Charge => self.on_charge_sent(timeout_us, now),
+            Operation::Charge => self.on_charge_sent(timeout_us, channel, now),
             Operation::FollowUp => self.on_follow_up_sent(now),
             Operation::Query => {
                 self.reversal.reverse_next();
@@ -45,8 +45,11 @@ impl Case {
         phase
     }
 
-    fn on_charge_sent(&mut self, timeout_us: u64, now: Now) {
+    fn on_charge_sent(&mut self, timeout_us: u64, channel: &ChannelConfig, now: Now) {
         self.retries.set_next(false);
+        let is_repeat =
+            channel.rules.executes_within_us > 0 && self.first_copy != FirstCopy::Unsent;
+        self.repeats.sent = self.repeats.sent.saturating_add(is_repeat.into());
         self.first_copy = FirstCopy::MaybeSent;
         self.departed_us = now.mono_us + timeout_us;
     }
@@ -64,7 +67,7 @@ impl Case {
     fn on_reversal_sent(&mut self, request: Request, channel: &ChannelConfig, now: Now) {
         let wait_us = channel.max_msg_life_us.max(request.timeout_us);
         let effect_by_us = request.delays_decision.then(|| self.on_manual_reversal(wait_us, now));
-        self.recovery = None;
+        (self.recovery, self.is_close_due) = (None, false);
         self.sends.on_sent(now);
         self.reversal.on_sent(channel, effect_by_us, now);
     }
@@ -213,6 +216,13 @@ impl Engine {
                 && !open.reversal.needs_query() =>
             {
                 Some(Operation::Reverse)
+            }
+            _ if open.is_close_due && self.is_open_delayed(order) => Some(Operation::Reverse),
+            _ if self.will_repeat(sequence, now)
+                && !order.live.in_flight
+                && !open.is_extra_query =>
+            {
+                Some(Operation::Charge)
             }
             AttemptState::Started | AttemptState::Unknown | AttemptState::Awaiting => {
                 let may_resend = channel.idempotent_pay

@@ -109,6 +109,9 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
+        if self.query_after_callback(id, evidence, now, out) {
+            return;
+        }
         self.score_response(id, evidence);
         match *evidence {
             Evidence::NotSentYet(obstacle) => self.retry_or_end(id, obstacle, now, out),
@@ -138,10 +141,17 @@ impl Engine {
         if !matches!(evidence, Evidence::Lost | Evidence::NotSent) {
             self.leader.interrupted.remove(&sequence);
         }
-        let Some(statement) = self.classify_response(operation, evidence, is_first_send, out)
+        let Some(mut statement) = self.classify_response(operation, evidence, is_first_send, out)
         else {
             return;
         };
+        if newest && request == AttemptOp::Charge {
+            self.note_copy_result(self.state.orders[sequence].live.case, evidence);
+            let is_decline = statement.class == Class::Declined;
+            if is_decline && !is_first_send && self.may_decline_one_copy(sequence, now) {
+                statement = Statement::plain(Class::Silent, Reason::None);
+            }
+        }
         let Some(attempt) = self.state.orders.attempt(sequence, ordinal) else {
             self.site.unmatched += 1;
             return;
@@ -162,11 +172,12 @@ impl Engine {
             return self.defer(operation, evidence, class, out);
         }
         self.apply_response(sequence, request, &statement, now, out);
-        if request == AttemptOp::Charge {
-            self.keep_until_committed(sequence, evidence);
-        }
         // Only now is the case sure to exist.
         let case = self.state.orders[sequence].live.case;
+        if request == AttemptOp::Charge {
+            self.keep_until_committed(sequence, evidence);
+            self.note_copy_result(case, evidence);
+        }
         self.note_code(case, operation.operation, evidence);
         self.note_arrival(sequence, evidence);
         self.note_unconfirmed(case, operation.operation, evidence);
@@ -370,6 +381,9 @@ impl Engine {
             true => self.classify_card_response(sequence, request, statement),
             false if self.may_hide_delayed(sequence, request, statement.class, now) => {
                 Class::Silent
+            }
+            false if self.has_delayed_charges(self.state.orders[sequence].attempt.channel) => {
+                self.classify_delayed(sequence, request, statement)
             }
             false => statement.class,
         };

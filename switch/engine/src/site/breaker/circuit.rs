@@ -30,6 +30,8 @@ const ASSUMED_SERVED: u32 = 5;
 const RECENT_OUTCOMES: u32 = 20;
 /// A channel that loses this percentage of charges gets no overflow from a full one.
 pub(crate) const HOPELESS_PERCENT: u8 = 90;
+/// The time between trials of a rejected account, where payments wait for them.
+const BLOCKED_TRIAL_US: u64 = 60_000_000;
 /// The highest loss percentage. 100 is reserved for outages that probes confirm.
 const LOST_PERCENT_MAX: u8 = 99;
 
@@ -62,6 +64,8 @@ pub(super) struct Breaker {
     pub(super) trip: Option<Trip>,
     /// Until when the current trial awaits its response.
     trial_until_us: u64,
+    /// When the account was last rejected, or got a payment since.
+    tried_us: u64,
     /// The recent bad charges. They are kept on closing, so that a new fault reopens it sooner.
     bad: Window,
     /// The recent charges in which the provider rejected or accepted the account.
@@ -88,6 +92,11 @@ impl Breaker {
 
     pub(super) fn was_just_blamed(&self) -> bool {
         self.blamed.hits_in_a_row() > 0
+    }
+
+    /// When the next trial is due, if the breaker is open and the provider still rejects the account.
+    pub(super) fn blocked_until_us(&self) -> Option<u64> {
+        (self.trip.is_some() && self.was_just_blamed()).then(|| self.tried_us + BLOCKED_TRIAL_US)
     }
 
     pub(super) fn keeps_failing(&self) -> bool {
@@ -147,6 +156,7 @@ impl Breaker {
 
     fn record_bad(&mut self, owner: Owner, verdict: Verdict, now_us: u64) {
         self.push(verdict);
+        self.tried_us = now_us;
         let opens = self.bad.hits_in_a_row() >= OPEN_IN_A_ROW || self.bad.hits() >= OPEN_IN_WINDOW;
         if opens || self.trip.is_some() {
             self.open(owner, verdict, CLOSE_IN_A_ROW);
@@ -230,6 +240,7 @@ impl Breaker {
     pub(super) fn count_payment(&mut self, payment: Payment, few_succeed: bool, now_us: u64) {
         let Some(trip) = &mut self.trip else { return };
         trip.trial_in = trip.trial_in.saturating_sub(1);
+        self.tried_us = now_us;
         match payment {
             Payment::Ignores => {}
             Payment::Avoids => self.report.renew(now_us),

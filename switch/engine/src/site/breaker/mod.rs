@@ -239,6 +239,11 @@ impl Breakers {
         self.deciding(source).and_then(|(_, it)| Some((it.trip?, it.lost_percent())))
     }
 
+    /// See [`Breaker::blocked_until_us`]. Only the merchant's own breaker counts.
+    pub(super) fn blocked_until_us(&self, source: Scope) -> Option<u64> {
+        self.all.get(&source)?.blocked_until_us()
+    }
+
     /// All open breakers with their percentages of lost charges, the widest first.
     pub(super) fn trips(&self) -> impl Iterator<Item = (Scope, Trip, u8)> {
         self.all.iter().filter_map(|(scope, it)| Some((*scope, it.trip?, it.lost_percent())))

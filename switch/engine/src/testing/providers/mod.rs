@@ -213,6 +213,8 @@ pub enum SimReply {
     Offer(Offer),
     /// A query finds a barcode payment that its payer has not confirmed yet.
     Unpaid,
+    /// The provider has failed, and may have processed the request.
+    Error,
     /// The rejection of a repeated request, which says nothing about the earlier one.
     RejectedAgain,
     /// The charge has failed, and is to be reversed.
@@ -252,6 +254,7 @@ impl SimReply {
             Self::Captured(_) => (ChannelStatus::Success, 0),
             Self::Partial(_) => (ChannelStatus::Unavailable, 0),
             Self::Unpaid => (ChannelStatus::Unavailable, Evidence::UNPAID),
+            Self::Error => (ChannelStatus::Unavailable, Evidence::PROVIDER_ERROR),
             Self::RejectedAgain => (ChannelStatus::Unavailable, detail),
             Self::Status(ChannelStatus::Declined) => (ChannelStatus::Declined, detail),
             Self::Status(status) => (status, 0),
@@ -484,8 +487,16 @@ impl Channels {
         waits && pays
     }
 
-    /// Ends a delayed charge. One that fails may stay absent. Returns whether money moved.
+    /// Ends a delayed charge. One that fails may stay absent, or open until it is closed. Returns
+    /// whether money moved.
     pub fn execute_delayed(&mut self, channel: u16, id: &str, random: &mut Random) -> bool {
+        if self.mix.happens(random, "leave a delayed charge open", 10) {
+            let charge = self.charge_mut(channel, id);
+            if charge.waits_for_payer() {
+                charge.state = Some(ChannelStatus::Pending);
+            }
+            return false;
+        }
         if self.mix.happens(random, "forget a delayed charge", 30) {
             self.end_offer(channel, id, true);
         }

@@ -32,9 +32,9 @@ pub(super) fn handle(setup: ProviderSetup, charge: &mut Charge, request: &mut Re
         Operation::Charge if contract.idempotent_pay && charge.state.is_some() => {
             state(contract, charge)
         }
-        Operation::Charge if charge.is_delayed && charge.waits_for_payer() => {
-            assert!(request.may_repeat_id, "C28: the delayed charge {id} is sent twice");
-            SimReply::Status(ChannelStatus::Pending)
+        Operation::Charge if contract.rules.executes_within_us > 0 => {
+            assert!(details.payer.is_some(), "C16: the charge {id} names no payer");
+            charge_later(setup, charge, request, details.may_be_retry)
         }
         // A wallet rejects an ID that it knows, and does not say what became of its charge.
         Operation::Charge if request.may_repeat_id && charge.state.is_some() => UNKNOWN,
@@ -46,7 +46,12 @@ pub(super) fn handle(setup: ProviderSetup, charge: &mut Charge, request: &mut Re
         Operation::Query if is_unconfirmed(contract, charge) => SimReply::Unpaid,
         Operation::Query => state(contract, charge),
         Operation::Reverse if contract.rules.executes_within_us > 0 => {
-            panic!("C28: the delayed charge {id} is closed")
+            let until_ms = details.charge_begun_ms + contract.rules.executes_within_us / 1000;
+            assert!(request.wall_ms >= until_ms, "C28: the delayed charge {id} is closed early");
+            if !request.fails("fail a reversal or close", 15) && charge.waits_for_payer() {
+                close(charge);
+            }
+            UNKNOWN
         }
         Operation::Reverse => reverse(contract, charge, request),
         Operation::FollowUp => {
@@ -65,6 +70,31 @@ fn deferred(contract: &ChannelConfig, operation: Operation, reply: SimReply) -> 
         (Operation::Query, SimReply::Status(Pending)) if !contract.rules.offers => UNKNOWN,
         (Operation::FollowUp, SimReply::Status(Success)) => SimReply::Status(Pending),
         _ => reply,
+    }
+}
+
+/// Handles a copy of a delayed charge. The provider may reject any copy, whatever became of the
+/// others, and an error may hide an acceptance.
+fn charge_later(
+    setup: ProviderSetup,
+    charge: &mut Charge,
+    request: &mut Request,
+    again: bool,
+) -> SimReply {
+    let fails = request.fails("fail a delayed charge", 25);
+    let reply = match charge.is_delayed {
+        _ if fails && request.does("fail before accepting", 50) => SimReply::Error,
+        true if charge.waits_for_payer() && request.does("reject a repeat", 40) => {
+            SimReply::Status(ChannelStatus::Declined)
+        }
+        true if charge.waits_for_payer() => SimReply::Status(ChannelStatus::Pending),
+        true if charge.state.is_some() => UNKNOWN,
+        _ => start_charge(setup, charge, request),
+    };
+    match reply {
+        _ if fails => SimReply::Error,
+        SimReply::Status(ChannelStatus::Declined) if again => SimReply::RejectedAgain,
+        reply => reply,
     }
 }
 

@@ -1,6 +1,8 @@
 //! Tests of delayed charges (docs/internals/state-machine.md, C28). Payments expire after ten
 //! minutes, and their charges may execute for 36 hours.
 
+mod repairs;
+
 use super::adapters::{provider, world_with};
 use super::*;
 use crate::config::Rules;
@@ -55,13 +57,19 @@ fn age_us(world: &World) -> u64 {
     world.now.wall_us - START_WALL
 }
 
-/// Responds with `status` until the world is `until_us` old. Every request must be a query.
-/// Returns their times in seconds.
+/// Responds to queries with `status` until the world is `until_us` old, and returns their times in
+/// seconds. Repeats and closes after the deadline are lost, and no other request is expected.
 fn respond_until(world: &mut World, until_us: u64, status: ChannelStatus) -> Vec<u64> {
     let mut times = Vec::new();
     loop {
         for query in std::mem::take(&mut world.out.sends) {
-            assert_eq!(query.operation.operation, Operation::Query);
+            if query.operation.operation != Operation::Query {
+                let is_repeat = query.provider.as_ref().is_some_and(|it| it.may_be_retry);
+                let is_close = query.operation.operation == Operation::Reverse;
+                assert!(is_repeat || is_close && age_us(world) >= DEADLINE, "{query:?}");
+                world.evidence(query.operation, Evidence::Lost);
+                continue;
+            }
             times.push(age_us(world) / SECOND);
             world.respond(&query, status);
         }

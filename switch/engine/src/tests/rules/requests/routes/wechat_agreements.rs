@@ -110,6 +110,7 @@ fn queries_get_the_appid_under_which_a_charge_began_to_wait() {
         let mut request = world.start("a", Sale { wallets: "wechatpay", ..RECURRING }).unwrap();
         if !is_accepted {
             world.evidence(request.operation, Evidence::Lost);
+            world.hand_over(true);
             request = next(&mut world, Operation::Query);
         }
         let evidence = Evidence::Response {

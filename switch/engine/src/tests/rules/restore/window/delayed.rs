@@ -283,7 +283,8 @@ fn a_declined_retry_says_nothing_of_its_lost_original() {
             true => it.world.respond(&charge, ChannelStatus::Declined),
             false => it.world.evidence(charge.operation, Evidence::NotSent),
         }
-        it.wait(5);
+        // A charge that was not sent is soon repeated.
+        it.wait(if is_sent { 5 } else { 0 });
         assert_eq!(it.world.view("a").state, OrderState::Processing, "{has_window} {is_sent}");
         it.has(DELAYED, charge_no("a", 1), Success, 100);
         it.wait(200);
