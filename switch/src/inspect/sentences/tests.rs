@@ -26,6 +26,7 @@ pub(in crate::inspect) fn order() -> OrderView {
         finished_at_ms: 2,
         time_expire_ms: 0,
         executes_by_ms: None,
+        lacks_acceptance: false,
         is_cancelled: false,
         attempts: vec![attempt((AttemptState::Succeeded, Class::Success, Reason::None), 1250)],
         follow_ups: Vec::new(),

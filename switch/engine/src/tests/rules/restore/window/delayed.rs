@@ -283,12 +283,13 @@ fn a_declined_retry_says_nothing_of_its_lost_original() {
             true => it.world.respond(&charge, ChannelStatus::Declined),
             false => it.world.evidence(charge.operation, Evidence::NotSent),
         }
-        // A charge that was not sent is soon repeated.
+        // A charge that was not sent is soon repeated, under the ID of the original.
         it.wait(if is_sent { 5 } else { 0 });
         assert_eq!(it.world.view("a").state, OrderState::Processing, "{has_window} {is_sent}");
         it.has(DELAYED, charge_no("a", 1), Success, 100);
         it.wait(200);
-        assert_eq!((it.world.view("a").state, it.moved), (OrderState::Paid, vec![]));
+        let repeated = Vec::from_iter((!is_sent).then(|| charge_no("a", 1)));
+        assert_eq!((it.world.view("a").state, it.moved), (OrderState::Paid, repeated));
     }
 }
 
