@@ -87,8 +87,10 @@ impl Engine {
     pub(crate) fn may_decline_one_copy(&self, sequence: u64, now: Now) -> bool {
         let attempt = &self.state.orders[sequence].attempt;
         let age_us = now.wall_us.saturating_sub(attempt.began_ms.saturating_mul(1000));
+        // Another leader's repeats are unknown, and so are those of a case that has ended.
+        let is_unknown = sequence < self.leader.first_sequence || attempt.state.is_definitive();
         self.has_delayed_charges(attempt.channel)
-            && (sequence < self.leader.first_sequence || self.is_repeated(sequence))
+            && (is_unknown || self.is_repeated(sequence))
             && age_us < RESPONSE_LIVES * self.contract(attempt.channel).max_msg_life_us
     }
 }

@@ -47,6 +47,8 @@ pub struct Charge {
     pub shown: bool,
     /// Whether the provider has accepted a delayed charge. Nobody can stop it.
     pub is_delayed: bool,
+    /// Whether that charge has failed, but stays open until it is closed.
+    is_stuck: bool,
     /// Whether an operator found the charge paid, so that an acquirer rejects later reversals.
     pub confirmed: bool,
     authorisation: Authorisation,
@@ -436,7 +438,7 @@ impl Channels {
     pub fn decide_charge(&mut self, channel: u16, id: &str) -> bool {
         let charge = self.charge_mut(channel, id);
         charge.confirmed = charge.charged == 1;
-        if charge.waits_for_payer() && !charge.is_delayed {
+        if charge.waits_for_payer() && (charge.is_stuck || !charge.is_delayed) {
             charge.state = Some(ChannelStatus::Reversed);
         }
         charge.confirmed
@@ -493,7 +495,7 @@ impl Channels {
         if self.mix.happens(random, "leave a delayed charge open", 10) {
             let charge = self.charge_mut(channel, id);
             if charge.waits_for_payer() {
-                charge.state = Some(ChannelStatus::Pending);
+                (charge.state, charge.is_stuck) = (Some(ChannelStatus::Pending), true);
             }
             return false;
         }

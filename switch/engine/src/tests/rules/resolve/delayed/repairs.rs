@@ -165,3 +165,11 @@ fn renewals_of_a_rejected_account_wait_for_one_trial_a_minute() {
     world.advance(60 * SECOND);
     assert_eq!([(); 30].map(|()| try_renewal(&mut world, accepted)), [0; 30]);
 }
+
+#[test]
+fn the_late_decline_of_one_copy_does_not_contradict_the_success_of_another() {
+    let (mut world, first) = waiting(false);
+    run(&mut world, 10, |world, send| world.respond(send, Success));
+    world.respond(&first, Declined);
+    assert_eq!((outcome(&mut world).0, &*world.out.alarms), (OrderState::Paid, &[][..]));
+}
