@@ -45,8 +45,12 @@ impl Auditor {
         let later =
             if ordinal > 1 { self.retry_begun_ms.get(&(row, ordinal)).copied() } else { None };
         let begun_ms = later.unwrap_or(payment.begun_ms);
-        // Closing an order whose offer never reached a payer is not a cancel.
-        let is_cancel = entry.operation == kind::REVERSE && !self.is_unseen_offer(row, ordinal);
+        // Closing an order whose offer never reached a payer is not a cancel. Neither is closing a
+        // delayed charge that has stayed open.
+        let is_stalled = self.slow.delayed.contains(&(row, ordinal))
+            && self.table.charge(row, ordinal) == Charge::Pending;
+        let is_cancel =
+            entry.operation == kind::REVERSE && !self.is_unseen_offer(row, ordinal) && !is_stalled;
         if is_cancel && !is_lost && payment.cancel == Cancel::None {
             let detail = format!(
                 "the provider recorded {}, but the log has no cancellation",

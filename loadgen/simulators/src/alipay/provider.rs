@@ -214,9 +214,9 @@ impl Alipay {
         result.unwrap_or_else(|rejection| {
             self.base.counters.rejected += 1;
             let member = Member::rejected(rejection);
-            match &self.base.plan.decline_code {
+            match self.base.plan.decline_code {
                 _ if is_cancel && UNKNOWN.contains(&rejection) => member.with("retry_flag", "Y"),
-                Some(code) if rejection == BUYER_BALANCE => member.with("sub_code", &**code),
+                Some(code) if rejection == BUYER_BALANCE => member.with("sub_code", code),
                 _ => member,
             }
         })

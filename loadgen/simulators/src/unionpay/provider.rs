@@ -103,7 +103,7 @@ impl UnionPay {
         self.base.counters.rejected += u64::from(result.is_err());
         let is_declined = result.as_ref().is_err_and(|code| DECLINES.contains(code));
         let mut response = view::response(form, result);
-        if let Some(code) = self.base.plan.decline_code.as_ref().filter(|_| is_declined) {
+        if let Some(code) = self.base.plan.decline_code.filter(|_| is_declined) {
             response.set("respCode", code);
         }
         self.keys.sign(&mut response, self.base.newest_certificate(), exchange.bad_signature);

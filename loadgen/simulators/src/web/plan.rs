@@ -69,8 +69,8 @@ pub(crate) struct WebFaults {
     /// Alipay and UnionPay: the code of barcode payments that are declined at once, such as
     /// ACQ.BUYER_NOT_EXIST or 88. WeChat Pay: the code of recurring charges that fail. It may be one
     /// that no document lists.
-    #[arg(long, value_name = "CODE")]
-    pub(crate) decline_code: Option<String>,
+    #[arg(long, value_name = "CODE", value_parser = parse_code)]
+    pub(crate) decline_code: Option<&'static str>,
     /// Refunds, shares and finishes get this code and are not executed, such as
     /// ACQ.TRADE_SETTLE_ERROR.
     #[arg(long, value_name = "CODE", value_parser = parse_code)]

@@ -1,5 +1,6 @@
 //! Tests recurring charges, under both readings.
 
+mod faults;
 mod signing;
 
 use super::*;

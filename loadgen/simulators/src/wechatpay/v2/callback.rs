@@ -1,5 +1,6 @@
 //! API v2's callbacks about orders and contracts, which are signed but not encrypted.
 
+use super::Variant;
 use super::message::Message;
 use crate::web::book::{BookEvent, BookIndex};
 use crate::web::entry::State;
@@ -21,12 +22,13 @@ pub(crate) fn is_ack(status: u16, body: &[u8]) -> bool {
 }
 
 impl WechatPay {
-    /// The callback about an order's outcome. Only a recurring charge's failure has one.
+    /// The callback about an order's outcome. Only a recurring charge has one if it is not paid.
     pub(crate) fn order_callback(&self, at: u32, state: State) -> Option<Callback> {
         let pay = &self.base.book.order(at).terms;
         let mut fields = match state {
             State::Success => self.paid(at, 0),
             State::Payerror => self.failed(at)?,
+            State::Notpay => self.system_error(at)?,
             _ => return None,
         };
         if state == State::Success && pay.charged_contract().is_some() && !self.is_harsh() {
@@ -40,10 +42,15 @@ impl WechatPay {
         let (pay, mut fields) = (&order.terms, Message::default());
         let id = pay.charged_contract()?;
         let code = match self.contract(&pay.party, id, order.since_ms) {
-            Some(_) => self.base.plan.decline_code.as_deref().unwrap_or("NOTENOUGH"),
+            Some(_) => self.failure_code(),
             None => "CONTRACT_NOT_EXIST",
         };
-        fields.set("out_trade_no", &pay.out_trade_no).set("contract_id", id).set("err_code", code);
+        fields.set("out_trade_no", &pay.out_trade_no).set("contract_id", id);
+        // The official sample differs from a success only by lacking the amount and transaction.
+        if self.has(Variant::BareFailures) {
+            return Some(fields);
+        }
+        fields.set("err_code", code);
         if !self.is_harsh() {
             fields.set("result_code", "FAIL");
             return Some(fields);
@@ -57,15 +64,12 @@ impl WechatPay {
         Some(fields)
     }
 
-    /// Queues a callback with `SYSTEMERROR`, which does not end the charge.
-    pub(super) fn report_system_error(&mut self, at: u32) {
+    /// The fields of a callback with `SYSTEMERROR`, which does not end the charge.
+    fn system_error(&self, at: u32) -> Option<Message> {
         let (pay, mut fields) = (&self.base.book.order(at).terms, Message::default());
-        fields.set("out_trade_no", &pay.out_trade_no).set("result_code", "FAIL");
-        fields.set("err_code", "SYSTEMERROR");
-        pay.charged_contract().inspect(|id| _ = fields.set("contract_id", id));
-        let url = pay.notify_url.as_deref();
-        let callback = url.and_then(|url| self.xml_callback(at, fields, url, None));
-        self.base.callbacks.extend(callback);
+        fields.set("out_trade_no", &pay.out_trade_no).set("contract_id", pay.charged_contract()?);
+        fields.set("result_code", "FAIL").set("err_code", "SYSTEMERROR");
+        Some(fields)
     }
 
     /// Queues a callback that falsely reports an order as paid, if the plan says so.

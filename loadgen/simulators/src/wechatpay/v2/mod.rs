@@ -73,6 +73,18 @@ pub(super) enum Variant {
     RuleLimit,
     /// New charges get USER_ACCOUNT_ABNORMAL.
     AbnormalPayer,
+    /// Throttling is SYSTEMERROR, so with --reject that error also hits unexecuted requests.
+    ErrorThrottle,
+    /// The repeat of a waiting recurring charge succeeds, and restarts its delay.
+    AcceptsRepeats,
+    /// The repeat of a waiting recurring charge gets RULELIMIT, and the charge still executes.
+    RejectsRepeats,
+    /// A recurring charge that is going to fail is declined in its response.
+    DeclinesAtOnce,
+    /// Instead of executing, a recurring charge gets a callback with SYSTEMERROR, and stays open.
+    Stalls,
+    /// The callback about a recurring charge's failure has no code and no state.
+    BareFailures,
 }
 
 /// The state that is not in the ledger, and so is lost on restart.
@@ -117,6 +129,9 @@ impl WechatPay {
             return self.reject("请求频率超过限制", &exchange);
         }
         let outcome = match &parsed.0 {
+            _ if exchange.limited && self.has(Variant::ErrorThrottle) => {
+                Err(("SYSTEMERROR", "系统错误"))
+            }
             _ if exchange.limited => Err(("FREQUENCY_LIMITED", "频率限制")),
             Call::Pay(pay) if pay.trade == Trade::Pap => {
                 self.process(&parsed, &exchange).map(|_| Message::default()).map_err(error)
@@ -273,7 +288,7 @@ impl WechatPay {
             let Order { terms: pay, state, .. } = self.base.book.order(*at);
             match (&pay.papay, pay.trade) {
                 (Some(_), _) if !self.is_harsh() => true,
-                (_, Trade::Pap) if *state != State::Success => false,
+                (_, Trade::Pap) if !matches!(state, State::Success | State::Notpay) => false,
                 _ => pay.is_v2 && pay.party.appid == by.appid || self.has(Variant::FindsAll),
             }
         });

@@ -2,16 +2,16 @@
 
 use super::contracts::{Contract, Mode, Papay, key};
 use super::message::Message;
-use super::{Outcome, error};
+use super::{Outcome, Variant, error};
 use crate::web::base::Exchange;
 use crate::web::entry::{Op, State};
 use crate::web::{hash64, time};
-use crate::wechatpay::call::{Call, OrderKey, Party, Pay, Trade};
+use crate::wechatpay::call::{Call, OrderKey, Party, Pay};
 use crate::wechatpay::global::CLOSED_AFTER_MS;
 use crate::wechatpay::provider::{CallResult, SignedCall, WechatPay};
 use crate::wechatpay::rejection::{
     CONTRACT_NOT_EXIST, FREQUENCY_LIMITED, INVALID_REQUEST, NO_REMINDER, ORDER_ACCEPTED,
-    ORDER_CLOSED, ORDER_PAID, OUTSIDE_HOURS, REMINDER_EXISTS, Rejected,
+    ORDER_CLOSED, ORDER_PAID, OUTSIDE_HOURS, REMINDER_EXISTS, Rejected, Rejection, TRADE_ERROR,
 };
 use crate::wechatpay::rules;
 use serde_json::Value;
@@ -25,7 +25,7 @@ const REMINDER_DAYS: u64 = 8;
 pub(super) const NO_CONTRACT: (&str, &str) = ("-25", "RESULT NULL");
 
 impl WechatPay {
-    /// `/pay/pappayapply`. Even a charge that fails at once is only reported as accepted.
+    /// `/pay/pappayapply`. By default, even a charge that fails at once is reported as accepted.
     pub(crate) fn charge_contract(
         &mut self,
         pay: &Pay,
@@ -37,11 +37,7 @@ impl WechatPay {
             return Err(FREQUENCY_LIMITED.into());
         }
         if let Some(at) = self.base.book.find_order(&pay.party.mchid, &pay.out_trade_no) {
-            return Err(Rejected::from(match self.base.book.order(at).state {
-                State::Success => ORDER_PAID,
-                state if state.is_open() => ORDER_ACCEPTED,
-                _ => ORDER_CLOSED,
-            }));
+            return self.repeat_charge(at, now_ms);
         }
         let contract = self.contract(&pay.party, id, now_ms).ok_or(CONTRACT_NOT_EXIST)?;
         if self.waiting_charge(&pay.party, id).is_some() {
@@ -54,21 +50,58 @@ impl WechatPay {
         }
         let reminder_ms = reminded.map(|(sent_ms, _)| sent_ms);
         self.check_hours(contract.mode, now_ms)?;
-        let fails = contract.fails || self.base.payer_faults(pay).declines(hash);
-        let end = if fails { State::Payerror } else { State::Success };
-        let at = match self.delay_ms(contract, reminder_ms, hash, now_ms)? {
-            0 => self.base.book.add(pay, end, Vec::new(), now_ms),
-            ms => self.base.book.add(pay, State::Accept, vec![(now_ms + ms, end)], now_ms),
+        let delay_ms = self.delay_ms(contract, reminder_ms, hash, now_ms)?;
+        let end = self.charge_outcome(pay, contract)?;
+        let at = match (delay_ms, end) {
+            (0, State::Success | State::Payerror) => {
+                self.base.book.add(pay, end, Vec::new(), now_ms)
+            }
+            _ => self.base.book.add(pay, State::Accept, vec![(now_ms + delay_ms, end)], now_ms),
         };
         self.contracts.index(&self.base.book, at);
-        if !fails {
+        if end != State::Payerror {
             self.contracts.reminders.remove(&reminder);
         }
         self.forge_v2(at, now_ms);
         if exchange.system_error {
-            self.report_system_error(at);
+            let callback = self.order_callback(at, State::Notpay);
+            self.base.callbacks.extend(callback);
         }
         Ok(CallResult { new: true, ..CallResult::empty() })
+    }
+
+    /// The state in which a new charge ends. `Notpay` is that of a stalled one.
+    fn charge_outcome(&self, pay: &Pay, contract: Contract) -> Result<State, Rejected> {
+        let hash = hash64(pay.out_trade_no.as_bytes());
+        match contract.fails || self.base.payer_faults(pay).declines(hash) {
+            true if self.has(Variant::DeclinesAtOnce) => {
+                Err(Rejection { code: self.failure_code(), ..TRADE_ERROR }.into())
+            }
+            true => Ok(State::Payerror),
+            false if self.has(Variant::Stalls) => Ok(State::Notpay),
+            false => Ok(State::Success),
+        }
+    }
+
+    pub(super) fn failure_code(&self) -> &'static str {
+        self.base.plan.decline_code.unwrap_or("NOTENOUGH")
+    }
+
+    /// Responds to another copy of a booked charge, which never charges again.
+    fn repeat_charge(&mut self, at: u32, now_ms: u64) -> Result<CallResult, Rejected> {
+        let order = self.base.book.order(at);
+        match order.state {
+            State::Success => Err(ORDER_PAID.into()),
+            state if !state.is_open() => Err(ORDER_CLOSED.into()),
+            _ if self.has(Variant::RejectsRepeats) => Err(OUTSIDE_HOURS.into()),
+            State::Accept if self.has(Variant::AcceptsRepeats) => {
+                let later_ms = now_ms.saturating_sub(order.since_ms);
+                let next = order.next.iter().map(|&(ms, end)| (ms + later_ms, end)).collect();
+                self.base.book.update(at, Op::Charge, State::Accept, next, now_ms);
+                Ok(CallResult::empty())
+            }
+            _ => Err(ORDER_ACCEPTED.into()),
+        }
     }
 
     fn waiting_charge(&self, party: &Party, contract_id: &str) -> Option<u32> {
@@ -174,7 +207,7 @@ impl WechatPay {
                 return Err(("INVALID_REQUEST", "订单生成后不能马上调用关单接口"));
             }
             // The close succeeds, and the charge executes nevertheless.
-            if order.terms.trade == Trade::Pap && self.is_harsh() {
+            if order.state == State::Accept && self.is_harsh() {
                 return Ok(Message::default());
             }
         }
@@ -237,7 +270,9 @@ impl WechatPay {
             true => return Ok(self.contract_fields(at)),
             false => self.base.book.unsign(at, now_ms),
         }
-        if let Some(charge) = self.waiting_charge(party, &self.contract_id(at)) {
+        let waiting = self.waiting_charge(party, &self.contract_id(at));
+        if let Some(charge) = waiting.filter(|it| self.base.book.order(*it).state == State::Accept)
+        {
             let next = self.base.book.order(charge).next.iter().map(|it| (it.0, State::Payerror));
             self.base.book.update(charge, Op::Charge, State::Accept, next.collect(), now_ms);
         }
