@@ -208,7 +208,7 @@ impl Receiver {
             UNVERIFIED
         })?;
         provider.link.state().clear_undecryptable(&callback.account);
-        if callback.needs_query() {
+        if callback.needs_query(provider.product) {
             return self.start_query(provider, charge, &callback).await;
         }
         let counts = match callback.reports_failure(provider.product) {

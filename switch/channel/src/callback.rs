@@ -59,8 +59,10 @@ impl Callback {
     }
 
     /// Whether the callback is about a delayed charge, but does not say what became of it.
-    pub fn needs_query(&self) -> bool {
-        (self.outcome.status, self.outcome.detail) == (ChannelStatus::Unavailable, Evidence::FOUND)
+    pub fn needs_query(&self, product: &Product) -> bool {
+        let ProviderReply { status, detail, .. } = self.outcome;
+        product.delays_charges()
+            && (status, detail) == (ChannelStatus::Unavailable, Evidence::FOUND)
     }
 
     /// Whether the callback reports that the payer has paid. Others are dropped, unless they have a

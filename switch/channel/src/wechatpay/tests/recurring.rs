@@ -83,9 +83,8 @@ fn a_recurring_charge_has_only_the_documented_fields() {
     let partner = fields(&format!("{direct} sub_mch_id=1900000110 sub_appid=wxsub"));
     let as_partner = sent(&*adapter, &ProviderCall { account: PARTNER, ..call });
     assert_eq!(as_partner, ("/pay/partner/pappayapply".into(), partner));
-    for unsent in [ProviderCall { freezes: true, ..call }, call_of(kind::REVERSE)] {
-        assert!(adapter.request(&unsent, NOW, &[0; 16]).is_err());
-    }
+    assert_eq!(sent(&*adapter, &ProviderCall { is_repeat: true, ..call }), sent(&*adapter, &call));
+    assert!(adapter.request(&ProviderCall { freezes: true, ..call }, NOW, &[0; 16]).is_err());
 }
 
 #[test]
@@ -94,24 +93,33 @@ fn queries_and_closes_use_v2_and_refunds_v3() {
     for product in [&AGREEMENT, &SIGN_ORDER] {
         let adapter = loaded(product);
         assert_eq!(sent(&*adapter, &call_of(kind::QUERY)), ("/pay/orderquery".into(), ids.clone()));
+        let close = call_of(kind::REVERSE);
+        assert_eq!(sent(&*adapter, &close), ("/pay/closeorder".into(), ids.clone()));
+        for text in
+            ["", "result_code=FAIL err_code=ORDERCLOSED", "result_code=FAIL err_code=ORDERPAID"]
+        {
+            assert_eq!(reply(&*adapter, &close, &body(text)).status, Unavailable, "{text}");
+        }
         let refund = request_of(&*adapter, &call_of(kind::REFUND), NOW, &[0; 16]);
         assert_eq!(refund.path, "/v3/refund/domestic/refunds");
         assert!(adapter.bills().is_some());
         let without = load(product, &FILE.replace("api_v2_key", "#")).unwrap();
         assert!(without.broken[0].1.message.ends_with(&format!("{} needs", product.name)));
     }
-    let close = sent(&*loaded(&SIGN_ORDER), &call_of(kind::REVERSE));
-    assert_eq!(close, ("/pay/closeorder".into(), ids));
 }
 
 #[test]
-fn only_a_listed_and_signed_code_declines_a_recurring_charge() {
+fn only_a_listed_and_signed_code_declines_a_recurring_charge_and_never_its_repeat() {
     let adapter = loaded(&AGREEMENT);
     let declines = "CONTRACT_NOT_EXIST CONTRACTERROR RULELIMIT INVALID_REQUEST PARAM_ERROR \
-                    SIGN_ERROR APPID_MCHID_NOT_MATCH ORDERCLOSED";
+                    SIGN_ERROR APPID_MCHID_NOT_MATCH ORDERCLOSED NOAUTH NOTENOUGH TRADE_ERROR";
     for (codes, charge, query) in [
         (declines, Declined, Unavailable),
-        ("ORDERPAID SYSTEMERROR FREQUENCY_LIMITED NOTENOUGH NOAUTH NEW", Unavailable, Unavailable),
+        (
+            "ORDERPAID SYSTEMERROR FREQUENCY_LIMITED BANKERROR ACCOUNTERROR NEW",
+            Unavailable,
+            Unavailable,
+        ),
         ("ORDER_ACCEPTED", Pending, Unavailable),
         ("ORDERNOTEXIST", Unavailable, NotFound),
     ] {
@@ -127,7 +135,29 @@ fn only_a_listed_and_signed_code_declines_a_recurring_charge() {
             assert_eq!(statuses(&body(&text)), [charge, query], "{code}");
             assert_eq!(statuses(&failure(&format!("x {text}"))), [Unavailable; 2], "{code}");
             assert_eq!(statuses(&body(&text).replace("<xml>", "<xml><a>1</a>")), [Unavailable; 2]);
+            let repeat = ProviderCall { is_repeat: true, ..call_of(kind::CHARGE) };
+            let expected = if charge == Declined { Unavailable } else { charge };
+            assert_eq!(reply(&*adapter, &repeat, &body(&text)).status, expected, "{code}");
         }
+    }
+}
+
+/// The link derives the engine's reason to repeat a charge from these three signs.
+#[test]
+fn a_charge_that_may_not_be_accepted_is_marked_as_failed_throttled_or_blamed() {
+    let adapter = loaded(&AGREEMENT);
+    let signed = |code: &str| body(&format!("result_code=FAIL err_code={code}"));
+    for (body, expected) in [
+        (signed("SYSTEMERROR"), [true, false, false]),
+        (signed("FREQUENCY_LIMITED"), [false, true, false]),
+        (failure("频率限制"), [false, true, false]),
+        (failure("受理关系不存在"), [false, false, true]),
+        (signed("ORDERPAID"), [false; 3]),
+        (signed("NEW"), [false; 3]),
+    ] {
+        let it = reply(&*adapter, &call_of(kind::CHARGE), &body);
+        let is_blamed = adapter.blames_account(it.channel_ref.as_str());
+        assert_eq!([it.failed, it.throttled, is_blamed], expected, "{body}");
     }
 }
 
@@ -218,7 +248,7 @@ fn signing_needs_a_direct_merchant_and_the_appid_of_its_later_requests() {
 }
 
 #[test]
-fn a_waiting_charge_is_queried_under_the_appid_that_its_replies_report() {
+fn a_waiting_charge_is_queried_and_closed_under_the_appid_that_its_replies_report() {
     let (before, absent) = (loaded(&AGREEMENT), body("result_code=FAIL err_code=ORDERNOTEXIST"));
     let channel_ref = reply(&*before, &call_of(kind::CHARGE), &body("")).channel_ref;
     let mut query = call_of(kind::QUERY);
@@ -228,6 +258,8 @@ fn a_waiting_charge_is_queried_under_the_appid_that_its_replies_report() {
     query = ProviderCall { account: PARTNER, channel_ref, ..query };
     let expected = fields(&format!("{ORDER_IDS} appid=wx1 sub_mch_id=1900000110"));
     assert_eq!(sent(&*after, &query).1, expected);
+    let close = ProviderCall { account: PARTNER, channel_ref, ..call_of(kind::REVERSE) };
+    assert_eq!(sent(&*after, &close).1, expected);
     query.id.phase = switch_contract::Phase::Quiet;
     assert_eq!(reply(&*after, &query, &absent).channel_ref.as_str(), "ORDERNOTEXIST");
 }
@@ -262,6 +294,7 @@ fn a_callback_is_paid_or_failed_only_by_the_full_rule() {
         ("", Success),
         ("trade_state=SUCCESS", Success),
         ("total_fee=", Unavailable),
+        ("total_fee= transaction_id=", Unavailable),
         ("transaction_id=", Unavailable),
         ("result_code=FAIL", Unavailable),
         ("err_code=NOTENOUGH", Unavailable),
@@ -281,6 +314,8 @@ fn a_callback_is_paid_or_failed_only_by_the_full_rule() {
         assert_eq!(charge.outcome.status, status, "{more}");
         assert_eq!(charge.reports_failure(&AGREEMENT), status == Declined);
         assert!(!charge.reports_failure(&ORDER));
+        assert_eq!(charge.needs_query(&AGREEMENT), status == Unavailable, "{more}");
+        assert!(!charge.needs_query(&ORDER) && !order.needs_query(&SIGN_ORDER));
         assert_eq!(order.outcome.status, if status == Success { Success } else { Unavailable });
     }
     let text = format!("{ORDER_IDS} sub_mch_id=7 attach=a1 result_code=FAIL err_code=NOTENOUGH");
@@ -303,7 +338,7 @@ fn a_callback_needs_its_own_accounts_signature() {
         assert_eq!(read(&body), Err(why));
     }
     let signed = read(&body("mch_id=1900000109 change_type=ADD contract_code=P1")).unwrap();
-    assert_eq!(signed.outcome.status, Unavailable);
+    assert_eq!((signed.outcome.status, signed.needs_query(&AGREEMENT)), (Unavailable, false));
     let [taken, rejected] =
         [Ok(()), Err((503, "later"))].map(|it| AGREEMENT.callback_reply(it).unwrap());
     assert_eq!(taken.body, "<xml><return_code>SUCCESS</return_code></xml>");

@@ -244,10 +244,13 @@ fn codes() -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
 
 #[test]
 fn every_code_of_the_protocol_is_in_the_tables() {
-    use super::super::codes::{ANY, CHARGE, Meaning, QUERY, QUERY_REFUND, REFUND, meaning};
+    use super::super::codes::{
+        ANY, CHARGE, Meaning, QUERY, QUERY_REFUND, RECURRING, REFUND, meaning,
+    };
     for (request, class, code) in codes() {
         let table = match request {
             "pay" => CHARGE,
+            "recurring" => RECURRING,
             "query" => QUERY,
             "refund" => REFUND,
             "query_refund" => QUERY_REFUND,
