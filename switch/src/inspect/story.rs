@@ -69,6 +69,7 @@ impl Payment {
             finished_at_ms: order.finished_at_ms,
             expires_at_ms: order.time_expire_ms,
             executes_by_ms: order.executes_by_ms,
+            lacks_acceptance: order.lacks_acceptance,
             moved: order.attempts.last().map_or(0, |attempt| narrator.charged(attempt)),
             authorised: narrator.is_authorised(),
             sharing: order.flags.has(PayFlags::SHARING),

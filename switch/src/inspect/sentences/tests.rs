@@ -99,10 +99,15 @@ fn a_paid_payment_shows_what_was_charged_and_refunded() {
 }
 
 #[test]
-fn a_waiting_charge_says_whether_its_payment_is_cancelled() {
-    for (is_cancelled, part) in [(false, "is waiting for wallet"), (true, "would then refund it")] {
-        let (state, executes_by_ms) = (OrderState::Processing, Some(9));
-        let text = narrator(OrderView { state, executes_by_ms, is_cancelled, ..order() }).payment();
+fn a_waiting_charge_says_whether_it_is_accepted_and_its_payment_is_cancelled() {
+    for (is_cancelled, lacks_acceptance, part) in [
+        (false, false, "is waiting for wallet"),
+        (false, true, "No acceptance of the payment"),
+        (true, true, "would then refund it"),
+    ] {
+        let waiting =
+            OrderView { state: OrderState::Processing, executes_by_ms: Some(9), ..order() };
+        let text = narrator(OrderView { is_cancelled, lacks_acceptance, ..waiting }).payment();
         assert!(text.contains(part), "{text}");
     }
 }

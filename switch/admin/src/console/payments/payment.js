@@ -30,7 +30,7 @@ import { FOLLOW_UPS, METHODS, ORIGINS, REASONS, SCENES, follow_up_id, is_sharing
  *   beginning_gone: boolean, excerpt: boolean, texts?: { kind: string, of: string, text: string }[],
  *   records: { at_ms: number, text: string, sentence: string }[], answers?: { at_ms: number, channel: string, text: string }[],
  *   attempts: Attempt[], refunds: Refund[], events: Event[], waits: import("./decide.js").InDoubt[],
- *   executes_by_ms?: number, authorised?: boolean, sharing?: boolean, link_id?: string, silent: { site: number }[] }} Story
+ *   executes_by_ms?: number, lacks_acceptance?: boolean, authorised?: boolean, sharing?: boolean, link_id?: string, silent: { site: number }[] }} Story
  */
 
 /** Whether more is about to happen. A settled story is not asked for again: the site reads its log for it. @param {Story} story */
@@ -142,7 +142,7 @@ function told(story, after) {
       ${action_buttons(story, after)}
       ${may_support() && refundable(story) > 0 ? html`<button @click=${() => start_refund(story, after)}>${t("Refund")}</button>` : nothing}
       ${may_change() && refundable(story) > 0 ? html`<button @click=${() => record_returned(story, after)}>${t("Record an external refund")}</button>` : nothing}`)}
-    <p class="lead">${summary(story, code)}</p>${silent}
+    <p class="lead">${summary(story, story.lacks_acceptance ? "unaccepted" : code)}</p>${silent}
     ${story.waits.filter(wait => wait.state === "MANUAL").map(wait => notice("wait",
       html`<span>${t("Two operators must decide.")} ${why_waiting(wait)} <b>${payout_warning(wait)}</b></span>
         <a href=${address("decide", { mch, out_trade_no })}>${t("Go to the decision")}</a>`))}

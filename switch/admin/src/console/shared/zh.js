@@ -1320,6 +1320,7 @@ export const CODES = {
   "payment.AUTHORISED": "已预授权 {amount}，尚未扣款，等待商户请款。",
   "payment.MANUAL": "这笔 {amount} 的支付结果不明，等待人工处理。",
   "payment.PROCESSING": "这笔 {amount} 的支付仍在处理中。",
+  "payment.unaccepted": "未收到 {channel} 受理这笔 {amount} 扣款的确认，但仍可能扣款。",
   "payment.refunded": "已退款 {amount}。",
   "payment.reserved": "{amount} 退款中。",
   "payment.orphan": "另有一笔 {amount} 的延迟扣款尚未退回。",

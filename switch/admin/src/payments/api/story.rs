@@ -23,6 +23,9 @@ pub struct Story {
     /// Until when its delayed charge may execute, Unix milliseconds, while it waits for that.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub executes_by_ms: Option<u64>,
+    /// Whether that charge waits although no response has shown that the provider accepted it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_acceptance: bool,
     /// What its last attempt charged, minor units.
     pub moved: i64,
     /// Whether its amount is reserved and waits for a capture.
