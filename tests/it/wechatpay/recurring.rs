@@ -3,6 +3,8 @@
 //! The simulator's day and the channel's deadline have their real lengths. The tests skip hours by
 //! restarting the sites on a later clock.
 
+mod repairs;
+
 use std::process::Command;
 use std::thread;
 
@@ -322,6 +324,8 @@ fn a_renewal_is_found_after_its_appid_changes_and_its_callback_is_lost() {
         put(&world.caller, path, &world.charge_body(&contract, amount));
         wait_until("the provider has it", || world.booked(&contract).is_waiting);
     }
+    // A new leader only queries, so no repeat confirms the second charge.
+    world.skip_to(world.deployment().now_ms() + MINUTE_MS);
     // Each query follows the response to the last, so both charges have then been denied.
     (0..2).for_each(|_| world.query_absent_charges());
     assert_eq!(world.payment("accepted")["channel_ref"], Value::Null);
