@@ -33,11 +33,19 @@ RETRY_AFTER = timedelta(days=1)
 NOTICE_LEAD, NOTICE_LIFE = timedelta(days=2), timedelta(days=8)
 LINK_LIFE = timedelta(days=30)
 SENDS_MAX, PAUSE_MAX_S = 5, 5  # A request that needs more waits for the next run.
-MERCHANTS_AT_ONCE = 16
+MERCHANTS_AT_ONCE = 6  # A server runs eight queries of agreements at once, for all its callers.
 
 
 class ApiError(Exception):
     """A request has no result. It may still have taken effect."""
+
+    def __init__(self, code: str, detail: str) -> None:
+        super().__init__(f"{code} {detail}")
+        self.code = code
+
+
+class JoinError(Exception):
+    """A member's ID cannot sign on these terms."""
 
 
 @dataclass(frozen=True)
@@ -57,7 +65,7 @@ class Api:
             if response["again"] != "same" or pause_s > PAUSE_MAX_S:
                 break
             time.sleep(pause_s)
-        raise ApiError(f"{response['code']} {response.get('detail', '')}")
+        raise ApiError(response["code"], response.get("detail", ""))
 
     def send(self, method: str, path: str, body: object) -> tuple[int, Any]:
         """Returns `Retry-After` and the body, or raises if payswitch did not write them."""
@@ -161,9 +169,15 @@ class Biller:
         """Returns the page on which the member signs, or else the agreement's state."""
         tags = {"to.wechatpay.sign_plan": member.plan, "to.wechatpay.sign_account": member.id}
         path = f"agreements/{member.mch}/{member.id}"
-        signing = self.api.call("PUT", path, {"offer": "page", "tags": tags})
+        # Without `outerid`, a payer could sign a partner's plan at only one of its sub-merchants.
+        signing = self.api.call("PUT", path, {"offer": "page", "tags": tags, "outerid": member.mch})
         # The member is stored before anybody sees the offer, so no agreement goes unbilled.
         self.members.add(replace(member, account=signing["account"]))
+        (stored,) = self.members.select("mch = ? AND id = ?", member.mch, member.id)
+        if (stored.plan, stored.account) != (member.plan, signing["account"]):
+            raise JoinError(f"{member.id} has another plan or account; join with a new ID")
+        if stored.state in (State.ENDED, State.LAPSED):
+            raise JoinError(f"{member.id} is no longer billed; join with a new ID")
         return str(signing["offer"]["data"] if "offer" in signing else signing["state"])
 
     def bill(self, mch: str) -> bool:
@@ -232,11 +246,15 @@ class Biller:
     def follow_link(self, member: Member) -> Member | None:
         path = f"links/{member.mch}/{member.order_id}"
         if not member.url:
-            # This is real time, which payswitch checks. A repeat keeps the link's first expiry.
-            expiry = {"time_expire": int(time.time() + LINK_LIFE.total_seconds()) * 1000}
-            url = self.api.call("PUT", path, json.loads(member.request) | expiry)["url"]
-            return self.save(member, f"link {url}", url=url)
-        link = self.api.call("GET", path)
+            return self.create_link(member, path)
+        try:
+            link = self.api.call("GET", path)
+        except ApiError as error:
+            if error.code != "ORDER_NOT_FOUND":
+                raise
+            # A restore has lost the link. Under the same ID, payswitch rejects the request if a
+            # lost try has appeared. `url` stays set, so that the next run then queries again.
+            return self.create_link(member, path)
         match link["state"], link.get("reason"):
             case "PAID", _:
                 return self.next_period(member)
@@ -245,6 +263,12 @@ class Biller:
             case "CANCELLED", _:
                 return self.save(member, "lapsed", state=State.LAPSED, request="", url="")
         return None
+
+    def create_link(self, member: Member, path: str) -> Member | None:
+        # This is real time, which payswitch checks. A repeat keeps the link's first expiry.
+        expiry = {"time_expire": int(time.time() + LINK_LIFE.total_seconds()) * 1000}
+        url = self.api.call("PUT", path, json.loads(member.request) | expiry)["url"]
+        return self.save(member, f"link {url}", url=url)
 
     def next_period(self, member: Member) -> Member | None:
         start = {"period": member.period + 1, "attempt": 1, "notice_day": "", "next_day": ""}
@@ -333,7 +357,7 @@ def main() -> None:
     try:
         with closing(Members(args.database)) as members:
             execute(args, Api(url, token), members)
-    except ApiError as error:
+    except (ApiError, JoinError) as error:
         sys.exit(str(error))
 
 

@@ -12,7 +12,7 @@ import unittest
 from collections import Counter
 from collections.abc import Callable
 from contextlib import closing, redirect_stderr, redirect_stdout, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import date, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -21,7 +21,7 @@ from unittest.mock import patch
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "docs/biller"))
 
-from biller import BEIJING, Api, Biller, Member, Members
+from biller import BEIJING, Api, Biller, JoinError, Member, Members
 
 SEEDS = 150
 DUE = {"202701": date(2027, 1, 31), "202702": date(2027, 2, 28), "202703": date(2027, 3, 31)}
@@ -49,6 +49,7 @@ class Attempt:
     state: str
     future: list[tuple[str, str]]
     reason: str = "NONE"
+    is_adopted: bool = False  # A restore has lost the link, and payswitch has found only its try.
 
 
 @dataclass
@@ -57,6 +58,7 @@ class World:
 
     outcomes: Callable[[str], list[tuple[str, str]]]
     now: datetime = datetime(2027, 1, 25, 10, tzinfo=BEIJING)
+    account: str = "1/2"
     agreements: dict[str, str] = field(default_factory=dict)
     attempts: dict[str, Attempt] = field(default_factory=dict)
     queries: Counter[str] = field(default_factory=Counter)
@@ -72,11 +74,15 @@ class World:
         kind, _, name, *action = path.partition("?")[0].split("/")
         if kind == "agreements":
             assert method == "PUT" or path.endswith("?sign_scene=1002&account=1%2F2"), path
+            assert method != "PUT" or body.get("outerid") == "M1", body
             return self.agreement(method, name, action)
         terms = {key: value for key, value in (body or {}).items() if key != "time_expire"}
         if method == "PUT" and name not in self.attempts:
             self.start(kind, name, terms)
-        attempt = self.attempts[name]
+        if not (attempt := self.attempts.get(name)):
+            return {"code": "ORDER_NOT_FOUND", "again": "never"}
+        if method == "PUT" and attempt.is_adopted:
+            return {"code": "IDEMPOTENCY_CONFLICT", "again": "never"}
         assert attempt.kind == kind and terms in ({}, attempt.body), f"{name} has changed"
         if (method, kind) == ("PUT", "links"):
             return {"url": f"http://127.0.0.1/{name}"}
@@ -89,7 +95,7 @@ class World:
             if state != "ACTIVE":
                 return {"code": "NOT_POSSIBLE", "again": "never"}
             self.log.append(f"{self.now:%m-%d} notice")
-        return {"state": state, "account": "1/2", "code": "A1", "agreement_no": f"secret-{name}"}
+        return {"state": state, "account": self.account, "agreement_no": f"secret-{name}"}
 
     def start(self, kind: str, name: str, body: Any) -> None:
         member, month, _ = name.split("-")
@@ -221,6 +227,44 @@ class BillerTest(unittest.TestCase):
             world = World(lambda _: [], agreements={"li": state})
             self.bill(world, "2027-03-01", needs_notice=True)
             self.assertEqual(world.log, log)
+
+    def test_nobody_is_offered_an_agreement_that_would_not_be_billed(self) -> None:
+        for change in ({"plan": "1001"}, {"account": "1/3"}, {"state": "LAPSED"}):
+            with self.subTest(change), closing(Members(":memory:")) as members:
+                world = World(lambda _: [], agreements={"li": "ABSENT"})
+                self.join(world, members, "li", False)
+                self.join(world, members, "li", False)
+                stored = members.update(members.select()[0], **change)
+                with self.assertRaisesRegex(JoinError, "new ID"):
+                    self.join(world, members, "li", False)
+                self.assertEqual(members.select(), [stored])
+
+    def lose_link(self) -> tuple[World, Biller, Attempt]:
+        now = datetime(2027, 1, 31, 10, tzinfo=BEIJING)
+        world = World(lambda _: [("PAID", "NONE")], now, agreements={"li": "ABSENT"})
+        biller = self.join(world, self.enterContext(closing(Members(":memory:"))), "li", False)
+        self.assertTrue(biller.bill("M1"))
+        return world, biller, world.attempts.pop("li-202701-1")
+
+    def test_a_link_that_a_restore_has_lost_is_created_again_under_its_id(self) -> None:
+        world, biller, _ = self.lose_link()
+        self.assertTrue(biller.bill("M1"))
+        self.assertEqual(self.output.getvalue().count("li-202701-1 link http"), 2)
+        world.advance(1)
+        self.assertTrue(biller.bill("M1"))
+        self.assertEqual((list(world.attempts), biller.members.select()[0].period), (["li-202701-1"], 1))
+
+    def test_a_lost_link_that_is_paid_just_after_its_query_pays_the_period(self) -> None:
+        world, biller, lost = self.lose_link()
+
+        def deliver(method: str, path: str, body: object) -> Any:
+            response = world.respond(method, path, body)
+            world.attempts["li-202701-1"] = replace(lost, state="PAID", is_adopted=True)
+            return response
+
+        self.assertFalse(replace(biller, api=FakeApi("", "", deliver)).bill("M1"))
+        self.assertTrue(biller.bill("M1"))
+        self.assertEqual((len(world.log), biller.members.select()[0].period), (1, 1))
 
     def test_nothing_is_sent_at_night(self) -> None:
         world = World(lambda _: [], now=datetime(2027, 1, 31, 22, tzinfo=BEIJING))
