@@ -2,10 +2,13 @@
 //!
 //! The simulator's day has its real length, so the tests skip days by restarting the site.
 
+use std::sync::mpsc;
+use std::thread;
+
 use books::Day;
 use serde_json::{Value, json};
 use tests::cluster::Cluster;
-use tests::{Caller, Deployment, Provider, Wallet, assert_fails, done, wait_for};
+use tests::{Caller, Deployment, Provider, Wallet, assert_fails, done, wait_for, wait_until};
 
 use crate::code_payments::retry_admin;
 
@@ -275,6 +278,28 @@ fn an_operator_ends_an_agreement_of_a_suspended_merchant() {
     let log = world.deployment().dump();
     let record = log.lines().find(|it| it.contains("agreement-cancellation")).expect("a record");
     assert!(record.contains("\"operator\":\"admin\"") && record.contains("trial"), "{record}");
+}
+
+#[test]
+fn queries_that_await_the_wallet_do_not_keep_out_an_offer() {
+    let world = World::new(Provider::WeChat);
+    let (account, terms) = (world.wallet.account(0), world.terms("page"));
+    world.assign(&account);
+    assert_eq!(world.call("PUT", TRIAL, &terms)["state"], "ABSENT");
+    world.wallet.replan("--latency=2s\n");
+    let query = format!("{TRIAL}?sign_scene={PLAN}&account={account}");
+    let is_full = |response: Value| response.to_string().contains("await the wallet");
+    let (sender, responses) = mpsc::channel();
+    thread::scope(|scope| {
+        wait_until("no further query is admitted", || {
+            let (caller, query, sender) = (world.caller.clone(), query.clone(), sender.clone());
+            scope.spawn(move || {
+                sender.send(caller.call("GET", &query, &Value::Null).json()).unwrap();
+            });
+            responses.try_iter().any(is_full)
+        });
+        assert!(!is_full(world.caller.call("PUT", TRIAL, &terms).json()));
+    });
 }
 
 #[test]

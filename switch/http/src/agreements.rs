@@ -75,6 +75,7 @@ pub(super) enum Lane {
     Queries,
     Cancellations,
     Reminders,
+    Offers,
 }
 
 pub(super) fn routes() -> Router<Arc<ApiServer>> {
@@ -97,7 +98,7 @@ async fn offer(call: MerchantCall, headers: HeaderMap, body: Body) -> Result<Buf
     });
     let id = String::from_utf8_lossy(call.params.raw("signing_id")).into_owned();
     let fields = json!({ "signing_id": id, "offer": terms });
-    call.for_agreement(Lane::Queries)?.command("agreement", fields).await
+    call.for_agreement(Lane::Offers)?.command("agreement", fields).await
 }
 
 async fn query(call: MerchantCall) -> Result<Buffered, Problem> {

@@ -76,7 +76,7 @@ pub(super) struct Books {
     /// By token, because a stranger must not use up a merchant's exemptions.
     exemptions: Rate,
     /// The limits for requests about agreements, by [`Lane`].
-    agreements: [Limiter; 3],
+    agreements: [Limiter; 4],
     /// The cached response with the receipt keys, and when it arrived.
     keys: tokio::sync::Mutex<Option<(Instant, Result<Buffered, Problem>)>>,
 }
@@ -84,7 +84,7 @@ pub(super) struct Books {
 impl Books {
     pub(super) fn new(config: &HttpConfig, tls: Arc<ClientConfig>, forced_out: ForcedOut) -> Self {
         let reports = Limiter::new(IN_FLIGHT_MAX, PER_MERCHANT_MAX);
-        let agreements = [(); 3].map(|()| Limiter::new(IN_FLIGHT_MAX / 2, PER_MERCHANT_MAX));
+        let agreements = [(); 4].map(|()| Limiter::new(IN_FLIGHT_MAX / 2, PER_MERCHANT_MAX));
         Self {
             sites: Sites::new(config, tls, forced_out),
             reports,
