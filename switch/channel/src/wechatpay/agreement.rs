@@ -151,8 +151,9 @@ impl Inquiry {
             }
             (_, _, Some("0")) if id.is_some() => State::Active,
             (_, _, Some("9")) => State::Inactive,
-            (_, _, Some("1")) if content["ended"].is_string() => State::Ended,
+            (_, _, Some("1")) if self.is_paid || content["ended"].is_string() => State::Ended,
             // A signing that the payer has abandoned may have this state too, and is not final.
+            // A paid payment's signing cannot be resumed.
             (_, _, Some("1")) => State::Absent,
             _ => {
                 let why = "WeChat Pay's response is unsigned or unreadable";

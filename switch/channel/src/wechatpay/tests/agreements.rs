@@ -102,11 +102,19 @@ fn only_a_signed_response_about_this_contract_gives_its_state() {
         (signed(&format!("{active} mch_id=1")), "unavailable"),
         (signed(&format!("{active} contract_id=")), "unavailable"),
         (signed(&found(2)), "unavailable"),
-        (signed(&format!("{} contract_terminated_time=", found(1))), "ABSENT"),
         (signed(&format!("result_code=FAIL err_code={CONTRACT_ID}")), "unavailable"),
         (signed("result_code=FAIL err_code=NO_AUTH"), "rejected"),
     ] {
         assert_eq!(run(inquiry(false, true), &[&response]), expected, "{response}");
+    }
+}
+
+#[test]
+fn state_1_without_a_termination_time_is_final_only_for_a_paid_payment() {
+    let response = signed(&format!("{} contract_terminated_time=", found(1)));
+    for (is_paid, expected) in [(true, "ENDED"), (false, "ABSENT")] {
+        assert_eq!(run(inquiry(false, is_paid), &[&response]), expected);
+        assert_eq!(run(inquiry(true, is_paid), &[&response, &response]), expected);
     }
 }
 
