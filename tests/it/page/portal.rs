@@ -60,6 +60,7 @@ fn an_owner_goes_from_the_platform_to_a_refund_a_receipt_and_a_new_code() {
 
     an_unknown_outcome_keeps_its_refund_id(&mut shop);
     a_colleagues_refund_stops_this_one(&mut shop);
+    a_site_without_scenes_keeps_the_other_breakdowns(&mut shop);
     reads_take_turns_and_outlast_overload(&mut shop);
     a_rejected_copy_does_not_deny_the_refund(&mut shop);
     an_ended_session_leads_back_to_the_platform(&mut shop);
@@ -348,6 +349,19 @@ fn a_colleagues_refund_stops_this_one(shop: &mut Shop) {
     shop.page.visit("payment?id=abroad");
     shop.page.shows(".order", "USD 7.00");
     assert_eq!(shop.page.text(".order .actions").trim(), "Receipt", "the limit is for yuan only");
+}
+
+fn a_site_without_scenes_keeps_the_other_breakdowns(shop: &mut Shop) {
+    shop.page.value(
+        "window.intercept = (path, options) => path.includes('by=scene')
+            ? Response.json({ code: 'INVALID_FIELD' }, { status: 400 })
+            : real(path, options)",
+    );
+    shop.page.visit("");
+    shop.page.shows("[aria-label='By store']", "望京店");
+    shop.page.value("delete window.intercept");
+    shop.page.visit("payment?id=abroad");
+    shop.page.shows(".order", "USD 7.00");
 }
 
 fn reads_take_turns_and_outlast_overload(shop: &mut Shop) {

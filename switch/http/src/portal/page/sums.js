@@ -2,7 +2,7 @@
 
 import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
-import { get, watch } from "./api.js";
+import { Failure, get, watch } from "./api.js";
 import { count, number } from "./format.js";
 import { t } from "./language.js";
 import { cash, loaded } from "./parts.js";
@@ -96,8 +96,13 @@ function breakdown(title, groups, currency, name, yesterday) {
 export function watch_breakdowns(period, signal) {
   /** @type {(by: string) => Promise<Group[]>} */
   const load = async by => (await get("/totals", { ...period, by }, signal)).groups;
+  // A site of 0.9.0 rejects `by=scene`, which must not discard the other breakdowns.
+  const load_scenes = () => load("scene").catch(error => {
+    if (Failure.of(error).code !== "INVALID_FIELD") throw error;
+    return [];
+  });
   const watched = watch(signal, async () =>
-    ({ wallets: await load("provider"), stores: own_store() ? [] : await load("tag.store"), scenes: await load("scene") }));
+    ({ wallets: await load("provider"), stores: own_store() ? [] : await load("tag.store"), scenes: await load_scenes() }));
   /** @param {string} currency @param {{ from: string, to: string }} days Those that are counted. @param {string} [yesterday] */
   function view(currency, days, yesterday) {
     // Midnight may have passed between the screen's reports.
