@@ -156,6 +156,7 @@ impl AdminServer {
             receiver_approvals: Default::default(),
             shop_rates: Default::default(),
             agreement_rates: Default::default(),
+            staff_agreement_rates: Default::default(),
             exchanges: Default::default(),
         });
         let app = routes::app(Arc::clone(&context));

@@ -79,6 +79,16 @@ fn a_command_waits_for_an_election_but_not_for_ever() {
 }
 
 #[test]
+fn staffs_queries_of_agreements_are_limited() {
+    let site = site();
+    let (operator, path) =
+        (site.operator(), "/v1/merchant/agreement?mch=M1&sign_scene=1&signing_id=a");
+    let is_limited = |_| rejection(operator.get::<serde_json::Value>(path)).1 == "rate_limited";
+    let admitted = (0..1_000).position(is_limited);
+    assert!(admitted >= Some(60), "{admitted:?}");
+}
+
+#[test]
 fn an_unready_site_reports_the_reason() {
     let site = site();
     *site.control.not_ready.lock().unwrap() = Some("replaying the log".to_owned());

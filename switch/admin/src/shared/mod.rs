@@ -52,6 +52,8 @@ pub(crate) struct Context {
     pub(crate) checkout_appid: Option<String>,
     pub(crate) shop_rates: shops::RateLimiter,
     pub(crate) agreement_rates: agreements::Rates,
+    /// Separate, so that staff and a merchant's billing run cannot use up each other's allowance.
+    pub(crate) staff_agreement_rates: agreements::Rates,
     pub(crate) link_key: Option<std::path::PathBuf>,
     pub(crate) proposals: Mutex<Proposals>,
     pub(crate) policy_approvals: accounts::PolicyApprovals,

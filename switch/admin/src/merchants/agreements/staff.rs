@@ -9,6 +9,7 @@ use crate::shared::request::{ApiError, ApiResult, Json, Query, json, mch_id};
 use crate::shared::{Context, Operator, Site, settings};
 use axum::extract::{Extension, State};
 use protocol::id::ShortText;
+use std::time::Instant;
 
 /// The name of the [`Kind::Policy`] setting that holds the latest request, for the audit trail.
 const CANCELLATION: &str = "agreement-cancellation";
@@ -22,6 +23,7 @@ pub(crate) async fn show(State(site): Site, query: Query) -> ApiResult {
         account: query.optional("account")?,
     };
     let request = validate(named, false)?;
+    site.staff_agreement_rates.take(request.mch_id, &request.action, Instant::now())?;
     settings::read_at_leader(&site, Owner::Merchant(request.mch_id)).await?;
     view(&site, request).await
 }
