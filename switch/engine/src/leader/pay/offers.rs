@@ -24,6 +24,11 @@ impl Engine {
         self.contract(channel).rules.offers
     }
 
+    /// Whether this channel charges payers under their agreements with a wallet.
+    pub fn charges_agreements(&self, channel: u16) -> bool {
+        self.contract(channel).rules.needs_own_account
+    }
+
     /// Whether this channel's offers stay payable until they expire, whatever the switch sends.
     pub(crate) fn is_irrevocable(&self, channel: u16) -> bool {
         self.contract(channel).is_irrevocable()

@@ -542,10 +542,14 @@ impl Engine {
                 self.start_now(case, now, out);
             }
             Class::Silent if !executes && kind.is_refund() && self.needs_repeat(case, evidence) => {
+                self.set_unconfirmed_copy(case);
                 self.open_follow_up_case(slot, true, now.mono_us, now);
                 self.start_now(case, now, out);
             }
-            _ if matches!(evidence, Evidence::RetryLater { .. }) => {
+            // A copy that may have been paid can explain a low balance, so queries must go on.
+            _ if matches!(evidence, Evidence::RetryLater { .. })
+                && !self.has_unconfirmed_copy(case) =>
+            {
                 self.retry_follow_up_later(case, evidence.advice(), now);
             }
             _ => {

@@ -13,8 +13,9 @@
 
 use super::polls::until_next_poll;
 use super::{Case, Resolver, Subject};
+use crate::collections::NIL;
 use crate::config::EXECUTES_WITHIN_MAX_US;
-use crate::input::{Evidence, Now, OperationId, Phase};
+use crate::input::{Evidence, Now, Operation, OperationId, Phase};
 use crate::leader::{AttemptOp, Facts, Statement};
 use crate::order::{AttemptState, Class, Order};
 use crate::{Engine, Mutation, Outputs};
@@ -96,26 +97,29 @@ impl Engine {
         if request == AttemptOp::Reverse { Class::Silent } else { statement.class }
     }
 
-    /// Handles a callback that names a delayed charge but no outcome: a query may find one.
-    /// Returns whether the evidence was such a callback.
+    /// Whether the evidence is a callback that names a delayed charge, but no outcome.
     #[inline]
+    pub(crate) fn is_unclear_callback(&self, id: OperationId, evidence: &Evidence) -> bool {
+        matches!(evidence, Evidence::Response { detail: Evidence::FOUND, .. })
+            && id.operation == Operation::Charge
+            && self.has_delayed_charges(self.state.orders[id.sequence].attempt.channel)
+    }
+
+    /// Queries a delayed charge after an unclear callback, which also shows that it has arrived.
+    #[cold]
     pub(crate) fn query_after_callback(
         &mut self,
-        id: OperationId,
+        sequence: u64,
         evidence: &Evidence,
         now: Now,
         out: &mut Outputs,
-    ) -> bool {
-        let Evidence::Response { detail: Evidence::FOUND, charge_no, .. } = evidence else {
-            return false;
-        };
-        let attempt = &self.state.orders[id.sequence].attempt;
-        let is_delayed = self.has_delayed_charges(attempt.channel);
-        if is_delayed && *charge_no == self.state.orders.charge_id(id.sequence, attempt.ordinal) {
-            self.note_copy_result(self.state.orders[id.sequence].live.case, evidence);
-            self.query_soon(id.sequence, now, out);
+    ) {
+        let live = &self.state.orders[sequence].live;
+        if live.in_flight && live.case == NIL && !live.ending {
+            self.mark_in_doubt(sequence, now.mono_us, now, out);
         }
-        is_delayed
+        self.note_copy_result(self.state.orders[sequence].live.case, evidence);
+        self.query_soon(sequence, now, out);
     }
 
     /// Whether a delayed charge that was never sent is too old to send. The provider counts its

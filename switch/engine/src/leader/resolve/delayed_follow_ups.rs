@@ -74,6 +74,17 @@ impl Engine {
         self.next_step(case, now);
     }
 
+    /// Notes that a refund is repeated although an earlier copy may have been paid.
+    pub(crate) fn set_unconfirmed_copy(&mut self, case: u32) {
+        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
+            open.retries.has_unconfirmed_copy = true;
+        }
+    }
+
+    pub(crate) fn has_unconfirmed_copy(&self, case: u32) -> bool {
+        self.leader.resolver.cases.get(case).is_some_and(|it| it.retries.has_unconfirmed_copy)
+    }
+
     /// Notes that a query did not find the refund. An accepted refund is in doubt again after the
     /// second miss, when a retry has not helped. With `may_miss_refunds` one miss is enough,
     /// because such a provider responds "duplicate" to every retry.
@@ -82,6 +93,7 @@ impl Engine {
         let may_miss = self.contract(channel).rules.may_miss_refunds;
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         open.retries.on_missing();
+        open.retries.has_unconfirmed_copy = false;
         if (may_miss || open.retries.misses() > 1) && std::mem::take(&mut open.known) {
             open.retries.wait_until(now.mono_us);
         }

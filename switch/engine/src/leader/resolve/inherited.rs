@@ -326,6 +326,8 @@ impl Engine {
             // real obstacle persists, this site's retry will meet it too.
             true if is_only_copy => &Obstacle::Lease.evidence(id),
             true => &Evidence::Lost,
+            // The former leader has taken a callback for the response, and dropped the real one.
+            false if self.is_unclear_callback(id, evidence) => &Evidence::Lost,
             false => evidence,
         };
         self.on_evidence(id, evidence, now, out);

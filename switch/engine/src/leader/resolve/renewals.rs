@@ -50,10 +50,11 @@ impl Engine {
     /// Whether the newest attempt is a delayed charge that gets another copy, once the last one
     /// has ended without an outcome.
     pub(super) fn will_repeat(&self, sequence: u64, now: Now) -> bool {
-        let attempt = &self.state.orders[sequence].attempt;
+        let order = &self.state.orders[sequence];
+        let arrives_us = now.wall_us + self.contract(order.attempt.channel).max_msg_life_us;
         let has_more = |it: &Repeats| !it.is_stopped && usize::from(it.sent) <= PAUSES.len();
-        self.has_delayed_charges(attempt.channel)
-            && matches!(attempt.state, AttemptState::Started | AttemptState::Unknown)
+        self.executes_until_us(order).is_some_and(|deadline_us| arrives_us < deadline_us)
+            && matches!(order.attempt.state, AttemptState::Started | AttemptState::Unknown)
             && sequence >= self.leader.first_sequence
             && self.repeats(sequence).is_some_and(has_more)
             && self.may_send_unsent(sequence, now)

@@ -64,6 +64,8 @@ pub(super) struct Retries {
     soft_rejects: u8,
     /// How many queries in a row did not find the follow-up.
     misses: u8,
+    /// Whether the follow-up was repeated although no query has missed its earlier copy.
+    pub(super) has_unconfirmed_copy: bool,
     /// How often this leader has taken the follow-up out of MANUAL.
     reopened: u32,
     /// Whether the follow-up has left MANUAL for one resend, although queries never found it.

@@ -109,8 +109,8 @@ impl Engine {
         now: Now,
         out: &mut Outputs,
     ) {
-        if self.query_after_callback(id, evidence, now, out) {
-            return;
+        if self.is_unclear_callback(id, evidence) {
+            return self.query_after_callback(id.sequence, evidence, now, out);
         }
         self.score_response(id, evidence);
         match *evidence {

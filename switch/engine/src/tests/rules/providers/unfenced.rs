@@ -190,3 +190,16 @@ fn a_global_refund_whose_repeats_fail_or_are_rejected_becomes_manual() {
         assert_eq!((world.query_refund("a", "r").state, repeats), (RefundState::Manual, expected));
     }
 }
+
+#[test]
+fn a_global_refund_whose_repeat_finds_no_balance_is_still_queried() {
+    let (mut world, _) = failed_refund();
+    let query = next(&mut world, Operation::QueryFollowUp);
+    respond_unlisted(&mut world, &query);
+    // The first request may have spent the balance.
+    let repeat = world.sent(Operation::FollowUp);
+    world.evidence(repeat.operation, Evidence::RetryLater { advice: Some("await sales") });
+    let query = next(&mut world, Operation::QueryFollowUp);
+    world.respond(&query, Success);
+    assert_eq!(world.view("a").refunded, 40);
+}

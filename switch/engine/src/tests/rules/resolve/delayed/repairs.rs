@@ -173,3 +173,43 @@ fn the_late_decline_of_one_copy_does_not_contradict_the_success_of_another() {
     world.respond(&first, Declined);
     assert_eq!((outcome(&mut world).0, &*world.out.alarms), (OrderState::Paid, &[][..]));
 }
+
+#[test]
+fn no_copy_is_sent_that_could_arrive_after_the_deadline() {
+    let mut channel = delayed(1);
+    channel.rules.executes_within_us = channel.max_msg_life_us;
+    let mut world = world_with(vec![channel]);
+    start(&mut world, "a", false);
+    assert_eq!(count(&run(&mut world, 120, lose), Operation::Charge), 0);
+}
+
+#[test]
+fn a_callback_that_overtakes_the_response_stops_the_repeats() {
+    let mut world = world_with(vec![delayed(1)]);
+    renew(&mut world, "a");
+    let charge = world.sent(Operation::Charge);
+    fail(&mut world, &charge, Evidence::FOUND);
+    world.sent(Operation::Query);
+    world.evidence(charge.operation, Evidence::Lost);
+    assert_eq!(count(&run(&mut world, 120, lose), Operation::Charge), 0);
+}
+
+#[test]
+fn a_callback_that_is_forwarded_as_the_response_ends_the_wait_for_it() {
+    let mut world = world_with(vec![delayed(1)]);
+    renew(&mut world, "a");
+    let Send { operation, request, .. } = world.sent(Operation::Charge);
+    world.feed(Input::StepDown);
+    world.engine.expect_responses([operation].into_iter());
+    world.term += 1;
+    world.lead();
+    let mut evidence =
+        crate::testing::providers::SimReply::Status(Unavailable).evidence(&request, 0);
+    if let Evidence::Response { detail, .. } = &mut evidence {
+        *detail = Evidence::FOUND;
+    }
+    world.feed(Input::Forwarded { operation, evidence, is_only_copy: true });
+    world.run_until_idle();
+    assert!(count(&run(&mut world, 60, lose), Operation::Query) > 0);
+    assert_eq!(world.engine.stats().channels[0].in_flight, 0);
+}
