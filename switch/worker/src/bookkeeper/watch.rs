@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use books::{BookRecord, State};
-use protocol::code::{Method, Reason, Scene};
+use protocol::code::{Reason, Scene};
 use tracing::warn;
 
 use super::ledger::Applied;
@@ -132,7 +132,8 @@ fn to_payment(engine: &Engine, booked: &BookRecord, source: Source) -> Option<Pa
         utc_offset_min: merchant.limits.utc_offset_min,
         is_suspended: !merchant.status_now().allows_payments(),
         // Only a wallet checks the agreement. Otherwise the scene would be a way around the rules.
-        is_renewal: (booked.method, booked.scene) == (Method::Wallet, Scene::Recurring),
+        is_renewal: booked.scene == Scene::Recurring
+            && booked.channel.is_some_and(|it| engine.charges_agreements(it)),
         at_ms: booked.at,
         amount: booked.moved.try_into().ok()?,
         currency: booked.currency,

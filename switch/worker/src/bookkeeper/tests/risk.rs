@@ -85,14 +85,18 @@ fn a_merchant_whose_status_forbids_payments_counts_as_suspended() {
 
 #[test]
 fn takings_and_night_skip_renewals_at_wallets() {
-    use protocol::code::Method::{Card, Wallet};
+    use crate::engine::testing::driver::{World, channel, config};
     use protocol::code::Scene::{App, Recurring};
-    let engine = paid_with_status(MerchantStatus::Active);
-    for (method, scene, expected) in
-        [(Wallet, Recurring, (0, 0)), (Wallet, App, (1, 31)), (Card, Recurring, (1, 31))]
+    for (has_agreements, scene, expected) in
+        [(true, Recurring, (0, 0)), (true, App, (1, 31)), (false, Recurring, (1, 31))]
     {
+        let mut wallet = channel(1);
+        wallet.rules.needs_own_account = has_agreements;
+        let mut world = World::with(config(vec![wallet]));
+        world.paid("A", 100);
+        let engine = world.engine;
         let record = engine.book_record(engine.next_sequence() - 1, 0).unwrap();
-        let record = BookRecord { method, scene, ..record };
+        let record = BookRecord { scene, ..record };
         let paid = payment(&engine, &record, Source::default()).unwrap();
         let rules = toml::from_str("night.hours = [0, 24]").unwrap();
         let mut watcher = Watcher::new(rules, 1, std::hash::RandomState::new());
@@ -100,6 +104,6 @@ fn takings_and_night_skip_renewals_at_wallets() {
         watcher.advance_recount(0, &[paid], Recount { through: 0, next: None });
         let means = watcher.means(paid.mch_id, paid.utc_offset_min, paid.at_ms);
         let counted: u64 = means.iter().map(|it| it.count).sum();
-        assert_eq!((findings, counted), expected, "{method:?} {scene:?}");
+        assert_eq!((findings, counted), expected, "{has_agreements} {scene:?}");
     }
 }
