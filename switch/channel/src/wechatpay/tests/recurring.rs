@@ -162,6 +162,13 @@ fn a_charge_that_may_not_be_accepted_is_marked_as_failed_throttled_or_blamed() {
 }
 
 #[test]
+fn a_throttled_renewal_is_not_reported_as_an_unknown_code() {
+    let throttled = body("result_code=FAIL err_code=NEW err_code_des=频率限制");
+    let it = reply(&*loaded(&AGREEMENT), &call_of(kind::CHARGE), &throttled);
+    assert_eq!((it.throttled, it.unknown_code), (true, false));
+}
+
+#[test]
 fn acceptance_is_no_payment_and_a_query_reports_the_state() {
     let adapter = loaded(&AGREEMENT);
     assert_eq!(reply(&*adapter, &call_of(kind::CHARGE), &body(PAID)).status, Pending);

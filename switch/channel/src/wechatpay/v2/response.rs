@@ -155,7 +155,9 @@ fn error(sent: &SentRequest<'_>, code: &str, is_throttled: bool) -> ProviderRepl
         }
         _ => ProviderReply { failed: code == "SYSTEMERROR", ..inconclusive },
     };
-    let unknown_code = codes::is_unknown(table, true, code);
+    // A throttled renewal is repeated, whatever its code.
+    let is_repeated = reply.throttled && *product == AGREEMENT;
+    let unknown_code = !is_repeated && codes::is_unknown(table, true, code);
     ProviderReply { channel_ref: short_text(&without_ids(code)), unknown_code, ..reply }
 }
 
