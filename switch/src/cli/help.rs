@@ -7,7 +7,7 @@ use std::ffi::OsString;
 /// The headings of `payswitch admin --help`, with their commands.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Common commands", &["status", "console", "explain", "refund"]),
-    ("Payments", &["in-doubt", "decide", "payment", "returned", "events"]),
+    ("Payments", &["in-doubt", "decide", "payment", "agreement", "returned", "events"]),
     (
         "Merchants",
         &["merchant", "limit", "account", "account-proposals", "keys", "receiver", "risk"],

@@ -530,24 +530,25 @@ mod tests {
         let concerns_drills = |name: &&str| !name.starts_with("bill-") && *name != "mute-amount";
         let others: Vec<_> = names.filter(concerns_drills).filter(|name| !drilled(name)).collect();
         let undrilled = [
-            "workers",              // In bad-days.
-            "test-values",          // Only for the sandbox.
-            "quota",                // In peak-day.
-            "reject",               // In bad-days.
-            "log-requests",         // Not a fault.
-            "barcode-payers",       // In peak-day.
-            "manual-payers",        // Not a fault.
-            "decline-code",         // Only chooses the code of --decline.
-            "follow-up-code",       // No refund or share could succeed.
-            "blocked",              // No payment of that account could.
-            "sharing",              // In lifecycle.
-            "notice-never",         // In bad-days.
-            "platform-certificate", // --rotate-at raises it.
-            "v2",                   // Chooses a reading of the protocol.
-            "global-reading",       // In wechat-global.
-            "recurring-delay-ms",   // Not a fault.
-            "recurring-reading",    // Chooses a reading of the protocol.
-            "plan-notify-url",      // Not a fault.
+            "workers",               // In bad-days.
+            "test-values",           // Only for the sandbox.
+            "quota",                 // In peak-day.
+            "reject",                // In bad-days.
+            "log-requests",          // Not a fault.
+            "barcode-payers",        // In peak-day.
+            "manual-payers",         // Not a fault.
+            "decline-code",          // Only chooses the code of --decline.
+            "follow-up-code",        // No refund or share could succeed.
+            "blocked",               // No payment of that account could.
+            "no-standalone-signing", // Drills make no offers.
+            "sharing",               // In lifecycle.
+            "notice-never",          // In bad-days.
+            "platform-certificate",  // --rotate-at raises it.
+            "v2",                    // Chooses a reading of the protocol.
+            "global-reading",        // In wechat-global.
+            "recurring-delay-ms",    // Not a fault.
+            "recurring-reading",     // Chooses a reading of the protocol.
+            "plan-notify-url",       // Not a fault.
             // With these, payments do not become final without an operator.
             "revoked",
             "host-refund-declined",
