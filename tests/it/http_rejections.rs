@@ -153,7 +153,7 @@ fn every_path_and_method_of_the_document_is_served() {
     let (_deployment, _process, api) = lone_server();
     let document = api.send("GET", "/openapi.json", "").json();
     let paths = document["paths"].as_object().unwrap();
-    assert_eq!(paths.len(), 34);
+    assert_eq!(paths.len(), 32);
     for (template, operations) in paths {
         for method in operations.as_object().unwrap().keys().filter(|key| *key != "parameters") {
             // The path's own handler rejects an invalid name, or finds no site.
