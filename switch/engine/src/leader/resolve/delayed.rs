@@ -76,7 +76,8 @@ impl Engine {
         let is_accepted = order.attempt.state == AttemptState::Awaiting
             && order.attempt.class == Class::Pending
             || self.case_is_known(order.live.case);
-        self.awaits_execution(order, now) && !order.live.in_flight && !is_accepted
+        let is_changing = order.live.in_flight || order.live.ending;
+        self.awaits_execution(order, now) && !is_changing && !is_accepted
     }
 
     /// Returns what a response about a delayed charge proves. Plans a close if the charge is open

@@ -76,6 +76,15 @@ fn four_repeats_are_spread_over_the_time_in_transit_and_then_advice_says_what_is
 }
 
 #[test]
+fn a_charge_whose_decline_awaits_its_commit_gets_no_advice() {
+    let mut world = world_with(vec![delayed(1)]);
+    renew(&mut world, "a");
+    let charge = world.sent(Operation::Charge);
+    world.respond_uncommitted(&charge, Declined);
+    assert!(!world.view("a").lacks_acceptance);
+}
+
+#[test]
 fn a_close_a_new_leader_or_a_response_that_a_copy_would_not_change_stops_the_repeats() {
     let stops: [fn(&mut World, &Send); 5] = [
         |world, _| _ = world.close("a"),
