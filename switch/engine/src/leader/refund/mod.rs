@@ -542,15 +542,10 @@ impl Engine {
                 self.start_now(case, now, out);
             }
             Class::Silent if !executes && kind.is_refund() && self.needs_repeat(case, evidence) => {
-                self.set_unconfirmed_copy(case);
-                self.open_follow_up_case(slot, true, now.mono_us, now);
-                self.start_now(case, now, out);
+                self.repeat_unconfirmed(slot, case, now, out);
             }
-            // A copy that may have been paid can explain a low balance, so queries must go on.
-            _ if matches!(evidence, Evidence::RetryLater { .. })
-                && !self.has_unconfirmed_copy(case) =>
-            {
-                self.retry_follow_up_later(case, evidence.advice(), now);
+            _ if matches!(evidence, Evidence::RetryLater { .. }) => {
+                self.on_follow_up_postponed(case, evidence.advice(), now);
             }
             _ => {
                 self.track_maintenance(case, now, out);

@@ -6,7 +6,8 @@
 //! the same responses.
 
 use super::Resolver;
-use crate::{Engine, Now, Progress};
+use super::retries::Doubt;
+use crate::{Engine, Now, Outputs, Progress};
 
 const REJECTED_TOO_OFTEN: &str =
     "the provider keeps rejecting the refund: contact its support; payswitch is still retrying";
@@ -74,15 +75,31 @@ impl Engine {
         self.next_step(case, now);
     }
 
-    /// Notes that a refund is repeated although an earlier copy may have been paid.
-    pub(crate) fn set_unconfirmed_copy(&mut self, case: u32) {
-        if let Some(open) = self.leader.resolver.cases.get_mut(case) {
-            open.retries.has_unconfirmed_copy = true;
+    /// Repeats a refund although an earlier copy may have been paid.
+    pub(crate) fn repeat_unconfirmed(&mut self, slot: u32, case: u32, now: Now, out: &mut Outputs) {
+        let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
+        let before = std::mem::replace(&mut open.retries.doubt, Doubt::Repeated);
+        if before == Doubt::Postponed {
+            return self.retry_follow_up_later(case, None, now);
         }
+        self.open_follow_up_case(slot, true, now.mono_us, now);
+        self.start_now(case, now, out);
     }
 
-    pub(crate) fn has_unconfirmed_copy(&self, case: u32) -> bool {
-        self.leader.resolver.cases.get(case).is_some_and(|it| it.retries.has_unconfirmed_copy)
+    /// Handles a temporary rejection. A copy that may have been paid can explain a low balance, so
+    /// then a query comes before the pause.
+    pub(crate) fn on_follow_up_postponed(
+        &mut self,
+        case: u32,
+        advice: Option<&'static str>,
+        now: Now,
+    ) {
+        let resolver = &mut self.leader.resolver;
+        let open = resolver.cases.get_mut(case).filter(|it| it.retries.doubt != Doubt::None);
+        let Some(open) = open else { return self.retry_follow_up_later(case, advice, now) };
+        open.retries.doubt = Doubt::Postponed;
+        resolver.advice.extend(advice.map(|it| (case, it)));
+        self.next_step(case, now);
     }
 
     /// Notes that a query did not find the refund. An accepted refund is in doubt again after the
@@ -93,7 +110,7 @@ impl Engine {
         let may_miss = self.contract(channel).rules.may_miss_refunds;
         let Some(open) = self.leader.resolver.cases.get_mut(case) else { return };
         open.retries.on_missing();
-        open.retries.has_unconfirmed_copy = false;
+        open.retries.doubt = Doubt::None;
         if (may_miss || open.retries.misses() > 1) && std::mem::take(&mut open.known) {
             open.retries.wait_until(now.mono_us);
         }

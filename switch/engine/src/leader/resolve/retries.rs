@@ -52,6 +52,16 @@ impl Sends {
     }
 }
 
+/// Whether a refund was repeated although no query has missed its earlier copy.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Doubt {
+    #[default]
+    None,
+    Repeated,
+    /// The repeat was temporarily rejected, and awaits a query.
+    Postponed,
+}
+
 #[derive(Default)]
 pub(super) struct Retries {
     /// Whether the next request is another copy, instead of a query.
@@ -64,8 +74,7 @@ pub(super) struct Retries {
     soft_rejects: u8,
     /// How many queries in a row did not find the follow-up.
     misses: u8,
-    /// Whether the follow-up was repeated although no query has missed its earlier copy.
-    pub(super) has_unconfirmed_copy: bool,
+    pub(super) doubt: Doubt,
     /// How often this leader has taken the follow-up out of MANUAL.
     reopened: u32,
     /// Whether the follow-up has left MANUAL for one resend, although queries never found it.

@@ -192,6 +192,25 @@ fn a_global_refund_whose_repeats_fail_or_are_rejected_becomes_manual() {
 }
 
 #[test]
+fn a_global_refund_waits_for_sales_also_under_a_new_leader() {
+    let mut world = failed_refund().0;
+    let advice = Some(switch_contract::advice::AWAIT_SALES);
+    world.crash_at(world.log.len());
+    serve(&mut world, 20_000, |world, send| match send.operation.operation {
+        Operation::FollowUp => world.evidence(send.operation, Evidence::RetryLater { advice }),
+        _ => respond_unlisted(world, send),
+    });
+    let query = world.send_refund_query("a", "r");
+    let cause = world.take_reply(query).unwrap().rare.and_then(|it| it.detail);
+    assert_eq!(cause.map(|it| it.0).as_deref(), advice);
+    serve(&mut world, 20_000, |world, send| match send.operation.operation {
+        Operation::FollowUp => world.respond(send, Success),
+        _ => respond_unlisted(world, send),
+    });
+    assert_eq!(world.view("a").refunded, 40);
+}
+
+#[test]
 fn a_global_refund_whose_repeat_finds_no_balance_is_still_queried() {
     let (mut world, _) = failed_refund();
     let query = next(&mut world, Operation::QueryFollowUp);
