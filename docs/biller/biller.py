@@ -4,7 +4,7 @@ Three rules keep a period from being paid twice, even after a crash or beside a 
 
 1. An attempt's order ID follows from the member, the period and the attempt's number.
 2. Its request is stored before it is sent, and is only ever repeated unchanged.
-3. The next attempt starts only when payswitch has reported that this one ended unpaid.
+3. The next attempt starts only when payswitch has shown that this one can no longer be paid.
 """
 
 import argparse
@@ -32,6 +32,8 @@ RETRY_AFTER = timedelta(days=1)
 # A notice on day 1 allows a charge on days 3 to 9.
 NOTICE_LEAD, NOTICE_LIFE = timedelta(days=2), timedelta(days=8)
 LINK_LIFE = timedelta(days=30)
+# After a restore, a lost link's QR code can still be paid for up to eight minutes.
+LOST_AFTER = timedelta(minutes=10)
 SENDS_MAX, PAUSE_MAX_S = 5, 5  # A request that needs more waits for the next run.
 MERCHANTS_AT_ONCE = 6  # A server runs eight queries of agreements at once, for all its callers.
 
@@ -107,6 +109,7 @@ class Member:
     notice_day: str = ""
     request: str = ""
     url: str = ""
+    missing_since: str = ""  # When a query of the link first got 404.
     version: int = 0
 
     @property
@@ -247,14 +250,15 @@ class Biller:
         path = f"links/{member.mch}/{member.order_id}"
         if not member.url:
             return self.create_link(member, path)
+        sent_at = self.clock()
         try:
             link = self.api.call("GET", path)
         except ApiError as error:
             if error.code != "ORDER_NOT_FOUND":
                 raise
-            # A restore has lost the link. Under the same ID, payswitch rejects the request if a
-            # lost try has appeared. `url` stays set, so that the next run then queries again.
-            return self.create_link(member, path)
+            return self.follow_missing_link(member, sent_at)
+        if member.missing_since:
+            return self.members.update(member, missing_since="")
         match link["state"], link.get("reason"):
             case "PAID", _:
                 return self.next_period(member)
@@ -262,6 +266,14 @@ class Biller:
                 return self.next_attempt(member, reason, "")
             case "CANCELLED", _:
                 return self.save(member, "lapsed", state=State.LAPSED, request="", url="")
+        return None
+
+    def follow_missing_link(self, member: Member, sent_at: datetime) -> Member | None:
+        """A restore has lost the link. Only a query sent `LOST_AFTER` later proves it unpaid."""
+        if not member.missing_since:
+            self.members.update(member, missing_since=self.clock().isoformat())
+        elif sent_at >= datetime.fromisoformat(member.missing_since) + LOST_AFTER:
+            return self.next_attempt(member, "LOST", "")
         return None
 
     def create_link(self, member: Member, path: str) -> Member | None:
@@ -275,7 +287,7 @@ class Biller:
         return self.save(member, "paid", state=State.IDLE, request="", url="", **start)
 
     def next_attempt(self, member: Member, reason: str, day: str) -> Member | None:
-        retry = {"attempt": member.attempt + 1, "next_day": day}
+        retry = {"attempt": member.attempt + 1, "next_day": day, "missing_since": ""}
         return self.save(member, f"unpaid {reason}", state=State.IDLE, request="", url="", **retry)
 
     def save(self, member: Member, event: str, **changes: Any) -> Member | None:

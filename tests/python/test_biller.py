@@ -49,7 +49,6 @@ class Attempt:
     state: str
     future: list[tuple[str, str]]
     reason: str = "NONE"
-    is_adopted: bool = False  # A restore has lost the link, and payswitch has found only its try.
 
 
 @dataclass
@@ -81,8 +80,6 @@ class World:
             self.start(kind, name, terms)
         if not (attempt := self.attempts.get(name)):
             return {"code": "ORDER_NOT_FOUND", "again": "never"}
-        if method == "PUT" and attempt.is_adopted:
-            return {"code": "IDEMPOTENCY_CONFLICT", "again": "never"}
         assert attempt.kind == kind and terms in ({}, attempt.body), f"{name} has changed"
         if (method, kind) == ("PUT", "links"):
             return {"url": f"http://127.0.0.1/{name}"}
@@ -246,25 +243,43 @@ class BillerTest(unittest.TestCase):
         self.assertTrue(biller.bill("M1"))
         return world, biller, world.attempts.pop("li-202701-1")
 
-    def test_a_link_that_a_restore_has_lost_is_created_again_under_its_id(self) -> None:
-        world, biller, _ = self.lose_link()
+    def links_after(self, world: World, biller: Biller, minutes: int) -> list[str]:
+        world.now += timedelta(minutes=minutes)
         self.assertTrue(biller.bill("M1"))
-        self.assertEqual(self.output.getvalue().count("li-202701-1 link http"), 2)
-        world.advance(1)
-        self.assertTrue(biller.bill("M1"))
-        self.assertEqual((list(world.attempts), biller.members.select()[0].period), (["li-202701-1"], 1))
+        return list(world.attempts)
 
-    def test_a_lost_link_that_is_paid_just_after_its_query_pays_the_period(self) -> None:
+    def test_a_lost_link_is_replaced_under_a_new_id_after_ten_minutes(self) -> None:
+        world, biller, _ = self.lose_link()
+        for number in (2, 3):
+            links = [self.links_after(world, biller, minutes) for minutes in (60, 9, 1)]
+            self.assertEqual(links, [[], [], [f"li-202701-{number}"]])
+            world.attempts.clear()
+
+    def test_a_lost_link_that_is_paid_after_its_first_404_pays_the_period(self) -> None:
         world, biller, lost = self.lose_link()
+        self.assertEqual(self.links_after(world, biller, 0), [])
+        world.attempts["li-202701-1"] = replace(lost, state="PAID")
+        self.assertEqual(self.links_after(world, biller, 10), ["li-202701-1"])
+        self.assertEqual(biller.members.select()[0].period, 1)
+
+    def test_a_link_that_is_found_and_lost_again_gets_another_ten_minutes(self) -> None:
+        world, biller, lost = self.lose_link()
+        self.links_after(world, biller, 0)
+        world.attempts["li-202701-1"] = lost
+        self.links_after(world, biller, 10)
+        world.attempts.clear()
+        self.assertEqual(self.links_after(world, biller, 10), [])
+
+    def test_the_ten_minutes_run_from_the_first_response_to_the_last_request(self) -> None:
+        world, biller, _ = self.lose_link()
 
         def deliver(method: str, path: str, body: object) -> Any:
-            response = world.respond(method, path, body)
-            world.attempts["li-202701-1"] = replace(lost, state="PAID", is_adopted=True)
-            return response
+            world.now += timedelta(minutes=10)
+            return world.respond(method, path, body)
 
-        self.assertFalse(replace(biller, api=FakeApi("", "", deliver)).bill("M1"))
-        self.assertTrue(biller.bill("M1"))
-        self.assertEqual((len(world.log), biller.members.select()[0].period), (1, 1))
+        slow = replace(biller, api=FakeApi("", "", deliver))
+        self.assertEqual([self.links_after(world, slow, 0) for _ in range(2)], [[], []])
+        self.assertEqual(self.links_after(world, biller, 0), ["li-202701-2"])
 
     def test_nothing_is_sent_at_night(self) -> None:
         world = World(lambda _: [], now=datetime(2027, 1, 31, 22, tzinfo=BEIJING))
