@@ -157,7 +157,9 @@ fn every_path_and_method_of_the_document_is_served() {
     for (template, operations) in paths {
         for method in operations.as_object().unwrap().keys().filter(|key| *key != "parameters") {
             // The path's own handler rejects an invalid name, or finds no site.
-            let wrong = ["out_trade_no", "mch_id"].into_iter().find(|it| template.contains(it));
+            let wrong = ["out_trade_no", "signing_id", "mch_id"]
+                .into_iter()
+                .find(|it| template.contains(it));
             let path = wrong.map_or(template.clone(), |name| template.replace(name, "a%20b"));
             let response = api.send(&method.to_uppercase(), &path.replace(['{', '}'], ""), "");
             let code = if wrong.is_some() { "INVALID_FIELD" } else { "BOOKS_UNAVAILABLE" };

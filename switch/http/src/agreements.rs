@@ -16,6 +16,7 @@ use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::routing::{get, post};
 use protocol::code::Code;
+use protocol::id::OutTradeNo;
 use protocol::money::Amount;
 use protocol::text;
 use serde_json::{Value, json};
@@ -78,6 +79,21 @@ pub(super) enum Lane {
     Offers,
 }
 
+/// The ID by which a path names an agreement. Handlers check it before they read the body.
+enum PathId {
+    Order(OutTradeNo),
+    Signing(OutTradeNo),
+}
+
+impl PathId {
+    fn of(call: &MerchantCall) -> Result<Self, Problem> {
+        match call.params.raw("signing_id") {
+            [] => call.params.out_trade_no().map(Self::Order),
+            _ => call.params.signing_id().map(Self::Signing),
+        }
+    }
+}
+
 pub(super) fn routes() -> Router<Arc<ApiServer>> {
     Router::new()
         .route(AGREEMENT, get(query))
@@ -89,6 +105,7 @@ pub(super) fn routes() -> Router<Arc<ApiServer>> {
 }
 
 async fn offer(call: MerchantCall, headers: HeaderMap, body: Body) -> Result<Buffered, Problem> {
+    let id = call.params.signing_id()?;
     let request: SigningRequest = read(&headers, body).await?;
     let terms = json!({
         "miniprogram": request.offer.0 == Form::MiniProgram,
@@ -96,45 +113,53 @@ async fn offer(call: MerchantCall, headers: HeaderMap, body: Body) -> Result<Buf
         "appid": request.appid.map(|it| it.0),
         "outerid": request.outerid.map(|it| text::decode(it.0.as_bytes()).into_owned()),
     });
-    let id = String::from_utf8_lossy(call.params.raw("signing_id")).into_owned();
-    let fields = json!({ "signing_id": id, "offer": terms });
+    let fields = json!({ "signing_id": id.as_str(), "offer": terms });
     call.for_agreement(Lane::Offers)?.command("agreement", fields).await
 }
 
 async fn query(call: MerchantCall) -> Result<Buffered, Problem> {
-    relay(call, Lane::Queries, json!({ "cancel": false })).await
+    let id = PathId::of(&call)?;
+    relay(call, id, Lane::Queries, json!({ "cancel": false })).await
 }
 
 async fn cancel(call: MerchantCall, headers: HeaderMap, body: Body) -> Result<Buffered, Problem> {
+    let id = PathId::of(&call)?;
     let Nothing {} = read(&headers, body).await?;
-    relay(call, Lane::Cancellations, json!({ "cancel": true })).await
+    relay(call, id, Lane::Cancellations, json!({ "cancel": true })).await
 }
 
 async fn remind(call: MerchantCall, headers: HeaderMap, body: Body) -> Result<Buffered, Problem> {
+    let id = PathId::of(&call)?;
     let ReminderRequest { amount } = read(&headers, body).await?;
-    relay(call, Lane::Reminders, json!({ "reminder": amount.minor() })).await
+    relay(call, id, Lane::Reminders, json!({ "reminder": amount.minor() })).await
 }
 
 /// Adds the agreement's names to a command, and sends it. Leaders of an earlier release reject
 /// unknown fields, so it has none that it does not need.
-async fn relay(mut call: MerchantCall, lane: Lane, mut fields: Value) -> Result<Buffered, Problem> {
+async fn relay(
+    mut call: MerchantCall,
+    id: PathId,
+    lane: Lane,
+    mut fields: Value,
+) -> Result<Buffered, Problem> {
     let query = std::mem::take(&mut call.query);
-    let signing_id = String::from_utf8_lossy(call.params.raw("signing_id")).into_owned();
-    if signing_id.is_empty() {
-        let id = call.params.out_trade_no()?;
-        let why = "is required, as the only query parameter; send the payment's tag \
-                   `to.wechatpay.sign_plan` or `to.alipay.sign_scene`";
-        copy_parameters(&query, &["sign_scene"], why, &mut fields)?;
-        // Query the payment first, because a query passes the leader's read barrier (so it sees no
-        // stale state), and finds a payment that a restore has lost.
-        call.payment_finished(id).await?;
-        fields["out_trade_no"] = id.as_str().into();
-    } else {
-        // At another account, a cancellation would find nothing and leave the agreement in force.
-        let why =
-            "the query must have exactly `sign_scene` and `account`, as the PUT returned them";
-        copy_parameters(&query, &["sign_scene", "account"], why, &mut fields)?;
-        fields["signing_id"] = signing_id.into();
+    match id {
+        PathId::Order(id) => {
+            let why = "is required, as the only query parameter; send the payment's tag \
+                       `to.wechatpay.sign_plan` or `to.alipay.sign_scene`";
+            copy_parameters(&query, &["sign_scene"], why, &mut fields)?;
+            // Query the payment first, because a query passes the leader's read barrier (so it sees
+            // no stale state), and finds a payment that a restore has lost.
+            call.payment_finished(id).await?;
+            fields["out_trade_no"] = id.as_str().into();
+        }
+        PathId::Signing(id) => {
+            // At another account, a cancellation would find nothing, and so end nothing.
+            let why =
+                "the query must have exactly `sign_scene` and `account`, as the PUT returned them";
+            copy_parameters(&query, &["sign_scene", "account"], why, &mut fields)?;
+            fields["signing_id"] = id.as_str().into();
+        }
     }
     call.for_agreement(lane)?.command("agreement", fields).await
 }

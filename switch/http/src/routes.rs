@@ -167,6 +167,10 @@ impl PathParams {
             .map_err(|_| invalid("out_refund_no", ID_FORMAT))
     }
 
+    pub(super) fn signing_id(&self) -> Result<OutTradeNo, Problem> {
+        OutTradeNo::parse(self.raw("signing_id")).map_err(|_| invalid("signing_id", ID_FORMAT))
+    }
+
     pub(super) fn raw(&self, name: &str) -> &[u8] {
         self.0.get(name).map_or(b"", |value| value.as_bytes())
     }
