@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tests::cluster::Cluster;
 use tests::{Caller, Deployment, Provider, Wallet, assert_fails, done, wait_for, wait_until};
 
+use crate::browser::Browser;
 use crate::code_payments::retry_admin;
 
 const DAY_MS: u64 = 86_400_000;
@@ -281,6 +282,27 @@ fn an_operator_ends_an_agreement_of_a_suspended_merchant() {
 }
 
 #[test]
+#[ignore = "needs curl and Chromium: .ci/run tests"]
+fn staff_learn_that_a_cancellation_under_another_plan_has_cancelled_nothing() {
+    let world = World::new(Provider::WeChat);
+    world.assign(&world.wallet.account(0));
+    let (member, deployment) = (Member::sign(&world, "page"), world.deployment());
+    let output = deployment.admin_line("agreement cancel M000001 --signing trial --scene 1002");
+    assert_fails(&output, 1, "nothing was cancelled");
+
+    let link = deployment.login_link("admin");
+    let mut page = Browser::open(tests::browser(), &deployment.file(""), &link);
+    page.shows(".who", "Log out");
+    page.value("location.hash = '#/merchant?mch=M000001'");
+    page.click("Cancel an agreement");
+    page.fill("key", "trial");
+    page.fill("sign_scene", "1002");
+    page.click("Review");
+    page.confirm("Cancel the agreement", "Nothing was cancelled.");
+    assert_eq!(member.query(&world)["state"], "ACTIVE");
+}
+
+#[test]
 fn queries_that_await_the_wallet_do_not_keep_out_an_offer() {
     let world = World::new(Provider::WeChat);
     let (account, terms) = (world.wallet.account(0), world.terms("page"));
@@ -329,5 +351,6 @@ fn a_payments_agreement_takes_reminders_and_staff_see_it() {
             .admin_line(&format!("agreement show M000001 --order {id} --scene {PLAN}"))
     };
     assert_eq!(done(&show("join")), "ACTIVE at wechatpay: it is in force\n");
+    assert_fails(&show("early"), 1, "is a renewal, which signs nothing");
     assert_fails(&show("unknown"), 1, "no such payment");
 }

@@ -187,7 +187,7 @@ fn a_payer_signs_with_a_payment_and_is_charged_until_the_agreement_ends() {
     assert_eq!(caller.get(&path("a"))["next_date"], world.day.plus(7).to_string());
     assert_eq!(charge("b-1", numbers[1], 1_001, "FAILED"), "CHANNEL_DECLINED");
     assert_eq!(cancel("a-1")["code"], "NOT_POSSIBLE");
-    assert!(caller.get(&path("a-1")).to_string().contains("can sign an agreement"));
+    assert!(caller.get(&path("a-1")).to_string().contains("is a renewal, which signs nothing"));
 
     // Agreements stay with the account that signed them.
     done(&world.authorise(0, 1, TOKENS[1]));

@@ -4,6 +4,7 @@ use super::Failure;
 use super::show::{Screen, percent_encode};
 use crate::admin::api::{AgreementView, StaffAgreementRequest};
 use crate::admin::client::Client;
+use crate::cli::Exit;
 use clap::{Args, Subcommand};
 use std::io::Write;
 
@@ -38,6 +39,7 @@ pub(super) fn run<W: Write>(
     client: &Client,
     command: AgreementCommand,
 ) -> Result<(), Failure> {
+    let cancels = matches!(command, AgreementCommand::Cancel(_));
     let view: AgreementView = match command {
         AgreementCommand::Show(named) => {
             client.get(&format!("/v1/merchant/agreement?{}", query(named)))?
@@ -49,7 +51,12 @@ pub(super) fn run<W: Write>(
             client.post("/v1/merchant/agreement/cancel", &request)?
         }
     };
-    screen.show(&view, text)
+    screen.show(&view, text)?;
+    if cancels && view.state != "ENDED" {
+        let why = "nothing was cancelled: check the ID, --scene and --account, or retry later";
+        return Err(Failure::new(Exit::Failed, why));
+    }
+    Ok(())
 }
 
 fn query(Named { mch, order, signing, scene, account }: Named) -> String {

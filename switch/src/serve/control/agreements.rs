@@ -13,8 +13,12 @@ use crate::inspect::engines::Engines;
 use crate::link::https::{HttpLink, grants};
 use crate::secret::Kek;
 use protocol::channel::order_digest;
+use protocol::code::Scene;
 use std::sync::Arc;
 use tokio::time::timeout;
+
+const RENEWAL: &str = "this payment is a renewal, which signs nothing; use the agreement's signing \
+                       ID, or the order ID of the payment that signed it";
 
 impl NodeControl {
     pub(super) fn query_agreement(
@@ -50,9 +54,15 @@ async fn find_attempts(
         return Ok(Ok(vec![attempt]));
     }
     let key = HistoryKey::Digest(order_digest(&mch_id, &id));
-    let read = move |it: &Engine| it.agreement_attempts((kind, &scene), &mch_id, &id);
-    let found = engines.read_payment(shard, key, read).await?;
+    let read = move |it: &Engine| {
+        let is_renewal = it.order_view(&mch_id, &id).is_some_and(|it| it.scene == Scene::Recurring);
+        (it.agreement_attempts((kind, &scene), &mch_id, &id), is_renewal)
+    };
+    let (found, is_renewal) = engines.read_payment(shard, key, read).await?;
     let mut attempts = match found.ok_or(ControlError::Rejected(RejectKind::NoPayment.into()))? {
+        Ok(attempts) if attempts.is_empty() && is_renewal => {
+            return Ok(Err(Failure::Rejected(RENEWAL.to_owned())));
+        }
         Ok(attempts) => attempts,
         Err(scenes) => {
             let why = format!("sign_scene: expected the payment's tag, {}", scenes.join(" or "));

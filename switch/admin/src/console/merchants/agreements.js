@@ -32,8 +32,8 @@ const form = ({ by = "signing_id" }) => html`
 const named = (mch, known, { by, key, sign_scene, account }) =>
   ({ mch, ...(known ?? { [by]: key, sign_scene, account: (by === "signing_id" && account) || undefined }) });
 
-/** @param {Tone} tone @param {Agreement} agreement @returns {Outcome} */
-const outcome = (tone, { state, wallet, account, next_date }) => [tone, STATES[state] ?? state,
+/** @param {Tone} tone @param {Agreement} agreement @param {string} [lead] Precedes the state. @returns {Outcome} */
+const outcome = (tone, { state, wallet, account, next_date }, lead = "") => [tone, `${lead} ${STATES[state] ?? state}`.trim(),
   facts([[t("Wallet"), set_name(wallet)], [t("Account"), account], [t("Next charge"), next_date && day_text(next_date)]])];
 
 /** @param {string} mch @param {Known} [known] */
@@ -56,7 +56,7 @@ const cancel = (mch, known) => ask({
   is_grave: true,
   run: async values => {
     const agreement = await post("/v1/merchant/agreement/cancel", named(mch, known, values));
-    return outcome(agreement.state === "ENDED" ? "good" : "wait", agreement);
+    return agreement.state === "ENDED" ? outcome("good", agreement) : outcome("bad", agreement, t("Nothing was cancelled."));
   },
 });
 

@@ -49,6 +49,7 @@ export const TEXTS = {
   "Cancel an agreement of {mch}": "解除 {mch} 的代扣协议",
   "Cancelling it refunds nothing, and stops no charge that the wallet has accepted. The merchant is not notified.": "解约不会退款，也不会中止钱包已受理的扣款。商户不会收到通知。",
   "Cancel the agreement": "确认解约",
+  "Nothing was cancelled.": "未解除任何协议。",
   "Query an agreement": "查询协议",
   "Cancel an agreement": "解除协议",
   "Agreements": "代扣协议",
