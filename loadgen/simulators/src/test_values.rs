@@ -35,7 +35,8 @@ pub enum TestContract {
     PaysAtOnce = 400_011,
     /// A renewal, which is paid after the delay.
     PaysLate = 400_012,
-    /// A renewal, which fails after the delay.
+    /// A renewal, which fails after the delay. A signed contract's charges fail too if its
+    /// `contract_display_account` begins with this value.
     FailsLate = 400_013,
     /// A renewal with notice.
     NeedsReminder = 400_014,

@@ -61,6 +61,7 @@ def run_all(sandbox: Sandbox) -> None:
         ready.pay_over_quic(sandbox)
         ready.open_an_alipay_order(sandbox)
         ready.sign_at_wechat_pay(sandbox)
+        ready.sign_two_members_on_the_phone(sandbox)
     for case, payment in zip(cases, payments, strict=True):
         with checking(f"{case.name}: {case.body}"):
             payment.result()

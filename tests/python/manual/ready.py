@@ -47,3 +47,13 @@ def sign_at_wechat_pay(sandbox: Sandbox) -> None:
     charge = order(method="WALLET", scene="RECURRING", payer_token=contract, tags={"wallets": "wechatpay"})
     sandbox.call("PUT", f"{path}-2", charge)
     assert sandbox.outcome(f"{path}-2")["state"] == "PAID"
+
+
+def sign_two_members_on_the_phone(sandbox: Sandbox) -> None:
+    for member in ("phone1", "phone2"):
+        tags = {"to.wechatpay.sign_plan": "1001", "to.wechatpay.sign_account": member}
+        signing = sandbox.call("PUT", f"agreements/M000005/{member}", {"offer": "miniprogram", "tags": tags})
+        for signs in (False, True):
+            tap = json.dumps({"offer": signing["offer"]["data"], "referer": "", "signs": signs})
+            response = send("POST", f"{sandbox.ready['phone']['wechat']}/phone/tap", tap)
+            assert response.status == 200, response

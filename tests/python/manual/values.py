@@ -56,6 +56,9 @@ def pay(sandbox: Sandbox, case: Case) -> None:
         if case.has_offer and first.get("state") == "PROCESSING":
             sandbox.outcome(case.path, ("PROCESSING",))
     assert "state" in first, first
+    if "executes_by" in first:
+        # A renewal is repeated only while its deadline is more than a minute away.
+        assert first["executes_by"] > sent_ms + 120_000, first
     if "lost" not in case.name and first["state"] != "PROCESSING":
         assert ("offer" in first) == case.has_offer, first
     if case.expected == ["WAIT_PAYER"]:

@@ -126,8 +126,9 @@ fn add_contract_channels(deployment: &Deployment) -> Result<(), Failure> {
     let ChannelIds { order: sign, barcode: agreement } = ChannelIds::at(WALLETS.len() + 2);
     for (id, product, scenes, own) in [
         (sign, "sign", "['WEB', 'APP']", "payer_plan_ms = [1000, 3000]"),
-        // A simulated renewal takes seconds instead of a day.
-        (agreement, "agreement", "[\"RECURRING\"]", "executes_within_ms = 20000"),
+        // A simulated renewal takes seconds instead of a day. It is repeated for a minute, and only
+        // while a copy, which may take another minute, would arrive before this deadline.
+        (agreement, "agreement", "[\"RECURRING\"]", "executes_within_ms = 130000"),
     ] {
         let channel = format!(
             r#"

@@ -218,7 +218,7 @@ impl App {
     async fn authorize(&self, query: &str) -> Option<Response<Bytes>> {
         let wallet = self.wallets.iter().find(|wallet| *wallet.kind == wechatpay::KIND)?;
         let url = format!("{}{}?{query}", wallet.origin, wechatpay::AUTHORIZE);
-        self.adapt(request(&wallet.http, "GET", &url, self.identity(), "").await?)
+        self.adapt(request(&wallet.http, "GET", &url, self.identity(&self.payer), "").await?)
     }
 
     async fn tap(
@@ -230,7 +230,10 @@ impl App {
         if let Some(number) = number {
             return wallet.pay(&number).await.map(|()| content("application/json", "{}"));
         }
-        let headers = [self.identity(), vec![("referer", referer)]].concat();
+        // A payer can sign a plan only once, and one phone must serve for many members.
+        let is_new_payer = wechatpay::is_offer_to_sign(offer.as_bytes());
+        let payer = if is_new_payer { random_hex::<8>() } else { self.payer.clone() };
+        let headers = [self.identity(&payer), vec![("referer", referer)]].concat();
         if signs {
             return wallet.sign(&offer, headers).await.map(|()| content("application/json", "{}"));
         }
@@ -246,8 +249,8 @@ impl App {
         }
     }
 
-    fn identity(&self) -> Headers {
-        vec![("user-agent", self.user_agent.clone()), (PAYER, self.payer.clone())]
+    fn identity(&self, payer: &str) -> Headers {
+        vec![("user-agent", self.user_agent.clone()), (PAYER, payer.to_owned())]
     }
 }
 

@@ -35,6 +35,7 @@ pub use drill_config::global_accounts;
 pub(crate) use payer::oauth::AUTHORIZE;
 pub(crate) use plan::WechatFaults;
 use provider::WechatPay;
+pub(crate) use v2::signing::is_offer as is_offer_to_sign;
 
 /// WeChat Pay's entry in the table of providers.
 pub const KIND: Kind = Kind {

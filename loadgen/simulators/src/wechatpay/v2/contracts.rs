@@ -231,8 +231,10 @@ impl WechatPay {
         }
         let at = self.find_contract(party, id, ["", ""])?;
         let order = Some(self.base.book.order(at)).filter(|it| !it.agreement_ended)?;
-        let mode = Mode::of_plan(&order.terms.signing()?.plan)?;
+        let signing = order.terms.signing()?;
+        let mode = Mode::of_plan(&signing.plan)?;
         let signed_ms = self.signed_ms(at).filter(|ms| *ms <= now_ms)?;
-        Some(Contract { mode, signed_ms, fails: false })
+        let test = self.base.args.test_contract(&signing.display_account);
+        Some(Contract { mode, signed_ms, fails: test == Some(TestContract::FailsLate) })
     }
 }

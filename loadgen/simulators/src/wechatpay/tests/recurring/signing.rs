@@ -106,6 +106,18 @@ fn a_payer_has_one_contract_per_plan_and_outerid_under_all_appids() {
 }
 
 #[test]
+fn a_test_value_as_the_displayed_account_signs_a_contract_without_funds() {
+    let mut sim = with_reading("mild");
+    for (id, account, state) in [("1", "400013_li", "PAY_FAIL"), ("2", "li", "SUCCESS")] {
+        let terms = [("plan_id", "1001"), ("contract_display_account", account)];
+        assert!(sim.signs(account, id, &terms));
+        let contract = sim.contract(id, "1001").get("contract_id").to_owned();
+        assert_eq!(sim.apply(account, &contract), "SUCCESS");
+        assert_eq!(sim.ask("orderquery", account), state);
+    }
+}
+
+#[test]
 fn a_reminder_caps_its_charge_and_cannot_be_replaced_until_it_expires() {
     let mut sim = with_reading("mild");
     let remind = |sim: &mut Fixture, fen: i64| {
