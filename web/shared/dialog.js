@@ -6,7 +6,7 @@ import { values_of } from "./address.js";
 import { Failure } from "./api.js";
 import { t } from "./language.js";
 import { explained } from "./parts.js";
-import { notice } from "./widgets.js";
+import { check_fields, clear_problem, notice, show_problem } from "./widgets.js";
 
 /** @typedef {[tone: Tone, text: unknown, details?: unknown]} Outcome */
 /**
@@ -48,12 +48,19 @@ export function ask({ title, body, preview, action, is_grave, run, after }) {
   let outlook = /** @type {unknown} */ (""), problem = /** @type {unknown} */ (""), is_busy = false, advice = "";
   const is_ready = () => !preview || outlook !== "";
 
-  async function step() {
+  /** @param {SubmitEvent} [event] */
+  async function step(event) {
     if (is_busy) return;
+    /** @type {Failure | undefined} */
+    let failure;
     const is_change = is_ready(), asked = values;
     [is_busy, advice, problem] = [true, "", ""];
+    let is_sent = false;
+    clear_problem(dialog);
     draw();
     try {
+      if (event) check_fields(event);
+      is_sent = is_change;
       if (is_change) outcome = await run(asked);
       else {
         const told = await preview?.(asked);
@@ -61,15 +68,19 @@ export function ask({ title, body, preview, action, is_grave, run, after }) {
         if (values === asked) outlook = told;
       }
     } catch (error) {
-      const failure = Failure.of(error);
+      failure = Failure.of(error);
       // The change is not resent by itself: a new login may come hours later, from another tab.
       advice = (dialog.open && await remedy?.(failure)) || "";
       const doubt = is_change && failure.is_unsure ? t("The change may have been made. Close this dialog and check before you retry.") : "";
       if (!advice) [outlook, problem] = ["", html`<span>${explained(failure)} ${doubt}</span>`];
     }
     is_busy = false;
-    if (is_change) after?.();
+    if (is_sent) after?.();
     draw();
+    if (problem && failure && show_problem(dialog, failure.field, problem)) {
+      problem = "";
+      return draw();
+    }
     // Away from the button, so that a second Enter confirms nothing unread.
     /** @type {HTMLElement | null} */ (dialog.querySelector(".told"))?.focus();
   }
@@ -81,13 +92,13 @@ export function ask({ title, body, preview, action, is_grave, run, after }) {
   const submit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     if (!outlook) values = values_of(event);
-    step();
+    step(event);
   };
   const single = (/** @type {MouseEvent} */ event) => {
     if (event.detail > 1) event.preventDefault();
   };
   const told = (/** @type {Tone} */ tone, /** @type {unknown} */ text) => html`<div class="told" tabindex="-1">${notice(tone, text)}</div>`;
-  const form = () => html`<form @input=${edited} @submit=${submit}>${body?.(values)}
+  const form = () => html`<form novalidate @input=${edited} @submit=${submit}>${body?.(values)}
     ${outlook ? told("info", html`<span><b>${t("What will happen")}</b><br>${outlook}</span>`) : nothing}
     ${advice ? told("wait", advice) : nothing}
     ${problem ? told("bad", problem) : nothing}

@@ -1,6 +1,9 @@
 // The small parts that the console and the portal are made of.
 
-import { html, nothing } from "./lit-html.js";
+import { html, nothing, render } from "./lit-html.js";
+import { values_of } from "./address.js";
+import { Failure } from "./api.js";
+import { is_currency } from "./format.js";
 import { t } from "./language.js";
 
 /** @typedef {"good" | "bad" | "wait" | "info" | "soft"} Tone */
@@ -48,14 +51,74 @@ export function table(columns, rows, total) {
     <tbody>${rows.map(line)}</tbody>${total ? html`<tfoot>${line(total)}</tfoot>` : nothing}</table></div>`;
 }
 
+/** @typedef {(value: string, values: Query) => unknown} Check Throws a `Failure` for a field's value, which is not empty. */
+/** @typedef {HTMLInputElement & { check?: Check }} Field */
+
+/** @type {Check} */
+function check_currency(currency) {
+  if (is_currency(currency.toUpperCase())) return;
+  throw new Failure("input", t("Unknown currency {currency}. Use a code such as CNY", { currency }));
+}
+
+/** Throws the first field's failure. The browser's own messages would be in its language, not the page's. @param {Event} event */
+export function check_fields(event) {
+  const values = values_of(event), { elements } = /** @type {HTMLFormElement} */ (event.currentTarget);
+  for (const { name, type, validity, willValidate, check } of /** @type {Field[]} */ ([...elements])) {
+    if (!willValidate) continue;
+    const problem = validity.valueMissing ? (type === "checkbox" ? t("Tick this box to continue.") : t("This is required."))
+      : validity.typeMismatch && type === "url" ? t("Enter a whole address, beginning with https://") : validity.valid ? "" : t("This is incomplete or not valid.");
+    if (problem) throw new Failure("input", problem).at(name);
+    try {
+      if (values[name]) check?.(values[name], values);
+    } catch (error) {
+      const failure = Failure.of(error);
+      throw failure.at(failure.field in values ? failure.field : name);
+    }
+  }
+}
+
+/** @param {Element} form */
+export function clear_problem(form) {
+  form.querySelector(".problem")?.remove();
+  form.querySelector("[aria-invalid]")?.removeAttribute("aria-invalid");
+}
+
+/** Shows a problem under a field until the next edit. Returns false if there is no such field. @param {Element} form @param {string} name @param {unknown} text */
+export function show_problem(form, name, text) {
+  const input = [.../** @type {NodeListOf<HTMLInputElement>} */ (form.querySelectorAll("label [name]"))].filter(it => it.name === name).pop();
+  if (!input) return false;
+  clear_problem(form);
+  const note = Object.assign(document.createElement("small"), { className: "problem", role: "alert" });
+  render(text, note);
+  // A choice's label is a row, and stands among its alternatives.
+  (input.closest(".choice") ?? input).after(note);
+  input.setAttribute("aria-invalid", "true");
+  for (const folded of form.querySelectorAll("details")) if (folded.contains(input)) folded.open = true;
+  input.focus();
+  form.addEventListener("input", () => clear_problem(form), { once: true });
+  return true;
+}
+
+/** The handler of a `novalidate` form outside a dialog, which takes its values once they pass their checks. @param {(values: Query) => unknown} take */
+export const checked = take => (/** @type {SubmitEvent} */ event) => {
+  event.preventDefault();
+  try {
+    check_fields(event);
+  } catch (error) {
+    const { field, message } = Failure.of(error);
+    if (show_problem(/** @type {Element} */ (event.currentTarget), field, message)) return;
+  }
+  take(values_of(event));
+};
+
 /**
  * A text field. `value` is only its default, so a redraw never touches what somebody types.
  * @param {string} label @param {string} name
- * @param {{ value?: string, type?: string, hint?: string, required?: boolean, max?: number, mode?: string }} options
+ * @param {{ value?: string, type?: string, hint?: string, required?: boolean, max?: number, mode?: string, check?: Check }} options
  */
-export const field = (label, name, { value = "", type = "text", hint, required, max, mode } = {}) => html`<label>${label}
+export const field = (label, name, { value = "", type = "text", hint, required, max, mode, check } = {}) => html`<label>${label}
   <input name=${name} type=${type} value=${value} placeholder=${hint ?? nothing} ?required=${required} maxlength=${max ?? nothing}
-    inputmode=${mode ?? nothing} autocomplete="off" autocapitalize="off" spellcheck="false"></label>`;
+    .check=${check ?? (/^currency\d*$/.test(name) ? check_currency : undefined)} inputmode=${mode ?? nothing} autocomplete="off" autocapitalize="off" spellcheck="false"></label>`;
 
 /** @param {string} label @param {string} name @param {[string, string][]} options Values with their texts. @param {string} [chosen] */
 export function select(label, name, options, chosen) {

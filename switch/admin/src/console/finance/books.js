@@ -1,13 +1,13 @@
 // What the pages of the books share: the filters, and lists that come in pages.
 
 import { html, nothing } from "./lit-html.js";
-import { address, go, submitted } from "./address.js";
+import { address, go } from "./address.js";
 import { Failure, get, watch } from "./api.js";
 import { clock, day_of, day_text, offset_on, parse_amount } from "./format.js";
 import { t } from "./language.js";
 import { channels } from "./live.js";
 import { merchant_field } from "./names.js";
-import { field, notice, select, tabs } from "./parts.js";
+import { checked, field, notice, select, tabs, zone_field } from "./parts.js";
 import { redraw } from "./redraw.js";
 import { KINDS, METHODS, SCENES, STATES } from "./words.js";
 
@@ -15,6 +15,8 @@ import { KINDS, METHODS, SCENES, STATES } from "./words.js";
 
 /** States that are not final. The books list them whatever their age. */
 export const OPEN = ["open", "PROCESSING", "WAIT_PAYER", "MANUAL"];
+/** The books also take `+8`, `+0800`, and names such as `UTC`. */
+const OTHER_ZONES = /^([+-]\d\d?(:?\d\d)?|[a-z][\w/+-]*)$/i;
 /** The filters behind "More filters". */
 const RARE = ["kind", "method", "scene", "currency", "moved_min", "moved_max", "amount_min", "amount_max", "account", "id_suffix", "utc_offset"];
 /** Read once: fields that moved would lose what was typed. */
@@ -125,10 +127,10 @@ export function filters(page, query) {
     ${any(t("Scene"), "scene", Object.entries(SCENES))}
     ${text(t("Currency"), "currency", t("such as CNY"))}${text(t("Actual amount from"), "moved_min")}${text(t("Actual amount up to"), "moved_max")}
     ${text(t("Requested from"), "amount_min")}${text(t("Requested up to"), "amount_max")}
-    ${text(t("Account at the provider"), "account")}${text(t("ID ends in"), "id_suffix")}${text(t("Time zone (UTC offset)"), "utc_offset", offset_of(query))}`;
+    ${text(t("Account at the provider"), "account")}${text(t("ID ends in"), "id_suffix")}${zone_field({ value: query.utc_offset, hint: offset_of(query) }, OTHER_ZONES)}`;
   // On a telephone the form would fill the first screen.
   const hides_a_filter = Object.keys(query).some(name => (IS_NARROW ? !["by", "from", "to"].includes(name) : RARE.includes(name)));
-  return html`${days(page, query)}<form class="card filters" aria-label=${t("Filters")} @submit=${submitted(apply)} @change=${chosen}>
+  return html`${days(page, query)}<form novalidate class="card filters" aria-label=${t("Filters")} @submit=${checked(apply)} @change=${chosen}>
     ${IS_NARROW ? nothing : html`<div class="fields">${common}</div>`}
     <details ?open=${hides_a_filter}><summary>${IS_NARROW ? t("Filters") : t("More filters")}</summary>
       <div class="fields">${IS_NARROW ? common : nothing}${rare}</div></details>

@@ -6,7 +6,7 @@ import { Failure } from "./api.js";
 import { ask } from "./dialog.js";
 import { assign, has_keys, new_key_fields } from "./key_form.js";
 import { rich, t } from "./language.js";
-import { field, written } from "./parts.js";
+import { field, written, zone_field } from "./parts.js";
 import { PROVIDERS } from "./providers.js";
 import { secrets } from "./tokens.js";
 import { account_setup } from "./trial.js";
@@ -18,7 +18,7 @@ const token_name = (/** @type {string} */ set) => set.replace(/^[^:]*/, "app_aut
 /** @param {Query} values */
 const form = values => html`${field(t("Name that payers see"), "name", { required: true, max: 64 })}
   <div class="fields">${field(t("Merchant ID"), "merchant", { required: true, max: 32 })}
-    ${field(t("Time zone (UTC offset)"), "utc_offset", { hint: t("Same as the cluster") })}</div>
+    ${zone_field({ hint: t("Same as the cluster") })}</div>
   ${field(t("Webhook URL (optional)"), "url", { type: "url", hint: "https://" })}
   <fieldset><legend>${t("Receiving accounts (optional)")}</legend>
     ${with_sets(WALLETS).map(set => html`${field(set_name(set), set, { hint: account_hint(set), required: has_keys(set, values) })}${authorisation_field(set, values[set], token_name(set))}
@@ -27,7 +27,7 @@ const form = values => html`${field(t("Name that payers see"), "name", { require
 /** @param {Query} values */
 async function summary(values) {
   const { merchant: id, name } = values;
-  if (!/^[\w-]+$/.test(id)) throw new Failure("input", t("A merchant ID has only Latin letters, digits, hyphens and underscores"));
+  if (!/^[\w-]+$/.test(id)) throw new Failure("input", t("A merchant ID has only Latin letters, digits, hyphens and underscores")).at("merchant");
   const effects = await Promise.all(with_sets(WALLETS).filter(set => values[set]).map(service => load_effects({ mch: id, service, account: values[service] })));
   const by_set = new Map(effects.flatMap(all => all.filter((it, at) => !at || !values[it.service])).map(it => [it.service, describe_effect(it, values)]));
   return html`${rich("“{name}” will be created as {id}. The ID cannot be changed later.", { id, name: written(name) })}

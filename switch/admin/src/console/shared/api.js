@@ -32,6 +32,8 @@ export class Failure extends Error {
     this.code = code;
     this.status = status;
     this.reason = reason;
+    // The site begins its rejection of a value with the path, as in `Limits.utc_offset: `.
+    this.field = (code === "bad_request" && /^(?:\w+\.)*(\w+): /.exec(message)?.[1]) || "";
   }
 
   /** @param {unknown} error */
@@ -39,6 +41,12 @@ export class Failure extends Error {
     if (error instanceof Failure) return error;
     reportError(error);
     return new Failure("defect", t("The console could not read the site's response: {error}", { error: `${error}` }));
+  }
+
+  /** Names the form's field that is at fault, where the message then stands. @param {string} field */
+  at(field) {
+    this.field = field;
+    return this;
   }
 
   /** Whether a change may have been made in spite of it. */

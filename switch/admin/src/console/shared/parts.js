@@ -1,13 +1,13 @@
 // The console's own small parts, and the shared ones.
 
 import { html, nothing } from "./lit-html.js";
-import { address, go, payment_address, submitted } from "./address.js";
+import { address, go, payment_address } from "./address.js";
 import { Failure, may_change, post } from "./api.js";
 import { ended, moment, sentence } from "./format.js";
 import { by_code, t } from "./language.js";
 import { merchant_name } from "./names.js";
 import { redraw } from "./redraw.js";
-import { badge, field, notice, save_file, written } from "./widgets.js";
+import { badge, checked, field, notice, save_file, written } from "./widgets.js";
 import { record_state } from "./words.js";
 
 export * from "./widgets.js";
@@ -20,6 +20,14 @@ const ADVICE = {
 
 /** @param {string} value */
 export const currency_field = value => field(t("Currency"), "currency", { value, required: true, max: 3, hint: "HKD" });
+
+/** A merchant's time zone, as the site stores it. */
+const OFFSET = /^(-(0\d|1[01]):[0-5]\d|-12:00|\+(0\d|1[0-3]):[0-5]\d|\+14:00)$/;
+
+/** @param {{ value?: string, hint?: string }} options @param {RegExp} [also] Other forms that the request takes. */
+export const zone_field = (options, also) => field(t("Time zone (UTC offset)"), "utc_offset", { ...options, check: text => {
+  if (!OFFSET.test(text) && !also?.test(text)) throw new Failure("input", t("Enter an offset from UTC, from -12:00 to +14:00. China is +08:00"));
+} });
 
 /** A state as word and colour. @param {string} code */
 export const state = code => state_of({ state: code });
@@ -96,7 +104,7 @@ export function copyable(text) {
 
 /** A form that opens a page with its values. @param {string} page @param {unknown} fields */
 export const filter_form = (page, fields) =>
-  html`<form class="inline" aria-label=${t("Filters")} @submit=${submitted(values => go(address(page, values)))}>${fields}</form>`;
+  html`<form novalidate class="inline" aria-label=${t("Filters")} @submit=${checked(values => go(address(page, values)))}>${fields}</form>`;
 
 /** A button that saves a file, and the failure of its last try. */
 export class Download {

@@ -28,6 +28,7 @@ export class Failure extends Error {
     this.code = code;
     this.status = status;
     this.problem = problem;
+    this.field = problem.field ?? "";
   }
 
   /** @param {unknown} error */
@@ -35,6 +36,12 @@ export class Failure extends Error {
     if (error instanceof Failure) return error;
     console.error(error);
     return new Failure("defect", `${error}`, 500);
+  }
+
+  /** Names the form's field that is at fault, where the message then stands. @param {string} field */
+  at(field) {
+    this.field = field;
+    return this;
   }
 
   /** Whether a change may have been made in spite of it. */
