@@ -1,6 +1,6 @@
 //! Streams records as CSV, Parquet or JSON Lines.
 
-mod chinese;
+mod sheet;
 
 use crate::chunk;
 use crate::column::{Cell, Column, ColumnType, FIRST_COLUMNS, Scratch};
@@ -19,7 +19,7 @@ pub struct Export {
 
 enum Writer {
     Csv { excel: bool, zone: Zone, started: bool },
-    Chinese { zone: Zone, providers: Providers, started: bool },
+    Sheet { zone: Zone, providers: Providers, lang: usize, started: bool },
     Jsonl,
     Parquet { stream: Option<Box<Stream>>, buffered: Vec<BookRecord> },
 }
@@ -31,9 +31,10 @@ impl View {
         let writer = match query.format {
             Format::Csv => csv(false),
             Format::Excel => csv(true),
-            Format::Chinese => {
+            Format::English | Format::Chinese => {
                 let (zone, providers) = (query.zone.clone(), self.live.providers.clone());
-                Writer::Chinese { zone, providers, started: false }
+                let lang = usize::from(query.format == Format::Chinese);
+                Writer::Sheet { zone, providers, lang, started: false }
             }
             Format::Jsonl => Writer::Jsonl,
             Format::Parquet => Writer::Parquet { stream: None, buffered: Vec::new() },
@@ -68,8 +69,8 @@ impl Writer {
             Self::Csv { excel, zone, started } => {
                 csv(&records, !std::mem::replace(started, true), *excel, zone)
             }
-            Self::Chinese { zone, providers, started } => {
-                Ok(chinese::csv(&records, !std::mem::replace(started, true), zone, providers))
+            Self::Sheet { zone, providers, lang, started } => {
+                Ok(sheet::csv(&records, !std::mem::replace(started, true), zone, providers, *lang))
             }
             Self::Jsonl => {
                 let mut bytes = Vec::new();

@@ -195,7 +195,8 @@ impl ExportQuery {
             "csv" => Ok(Format::Csv),
             "parquet" => Ok(Format::Parquet),
             "jsonl" => Ok(Format::Jsonl),
-            _ => Err("expected csv, parquet or jsonl"),
+            "sheet" => Ok(Format::English),
+            _ => Err("expected csv, parquet, jsonl or sheet"),
         })?;
         let excel = parameters.take("excel", |text| match text {
             "true" | "1" => Ok(true),
@@ -209,7 +210,8 @@ impl ExportQuery {
         })?;
         parameters.finish()?;
         let format = match (format.unwrap_or(Format::Csv), excel, chinese == Some(true)) {
-            (format, None | Some(false), false) => format,
+            (Format::English, _, true) => Format::Chinese,
+            (format, None | Some(false), false) | (format @ Format::English, _, false) => format,
             (Format::Csv, Some(true), false) => Format::Excel,
             (Format::Csv, None | Some(true), true) => Format::Chinese,
             (Format::Csv, Some(false), true) => {
@@ -229,7 +231,9 @@ pub enum Format {
     Csv,
     /// CSV for spreadsheets, in which text stays text.
     Excel,
-    /// CSV for spreadsheets, with Chinese headings and values, and major units.
+    /// CSV for a merchant's spreadsheet, with words instead of codes, and major units.
+    English,
+    /// The same in Chinese.
     Chinese,
     /// The columns of the books' own files.
     Parquet,
@@ -241,7 +245,7 @@ impl Format {
     /// Returns the media type.
     pub fn content_type(self) -> &'static str {
         match self {
-            Self::Csv | Self::Excel | Self::Chinese => "text/csv; charset=utf-8",
+            Self::Csv | Self::Excel | Self::English | Self::Chinese => "text/csv; charset=utf-8",
             Self::Parquet => "application/vnd.apache.parquet",
             Self::Jsonl => "application/jsonl",
         }
@@ -250,7 +254,7 @@ impl Format {
     /// Returns the file extension, without the dot.
     pub fn extension(self) -> &'static str {
         match self {
-            Self::Csv | Self::Excel | Self::Chinese => "csv",
+            Self::Csv | Self::Excel | Self::English | Self::Chinese => "csv",
             Self::Parquet => "parquet",
             Self::Jsonl => "jsonl",
         }

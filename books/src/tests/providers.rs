@@ -1,4 +1,4 @@
-//! Tests that reports name the wallet, and the export in Chinese.
+//! Tests that reports name the wallet, and the export for merchants.
 
 use super::*;
 
@@ -61,7 +61,7 @@ fn the_chinese_export_has_words_local_times_and_yuan_in_their_own_columns() {
     site.live.providers = providers();
     let head = "\u{feff}完成时间（UTC+08:00）,创建时间（UTC+08:00）,类型,状态,门店名称,钱包,支付方式,币种,\
                 金额（元）,收支金额（元）,外币金额,外币收支金额,原因,商户号,商户订单号,退款单号,\
-                平台交易号,支付机构交易号,退款原因,分账接收方,标签,场景\r\n";
+                平台交易号,支付机构交易号,退款原因,分账接收方,标签,场景,支付链接单号\r\n";
     assert_eq!(site.export(Format::Chinese).unwrap(), head.as_bytes());
 
     let paid = |n| payment("M1", n, MIDNIGHT + 16 * HOUR + n);
@@ -94,4 +94,31 @@ fn the_chinese_export_has_words_local_times_and_yuan_in_their_own_columns() {
     assert_eq!(cells(2, 7..11), "ZZZ|||最小货币单位 1250");
     assert_eq!(cells(3, 3..13), "失败|（未知）|未知|钱包|CNY|12.50|0.00|||余额不足");
     assert_eq!([&rows[4][4], &rows[5][4]], ["'=cmd|\"a\",<b>\r\n;'@x", "'3月1日"]);
+}
+
+#[test]
+fn the_english_sheet_keeps_ids_as_text_and_names_the_link_of_a_try() {
+    let site = Site::new();
+    let record = |n, id: &str, tag| BookRecord {
+        out_trade_no: protocol::id::OutTradeNo::parse(id.as_bytes()).unwrap(),
+        tags: Some(Tags::new([("store", "Harbour"), (tag, "1")])),
+        ..payment("M1", n, MIDNIGHT + 16 * HOUR + n)
+    };
+    let scan = Some(Tags::new([("checkout", "1"), ("code", "c")]));
+    let records = [
+        record(0, "JAN-08*2", "checkout"),
+        record(1, "own*1", "till"),
+        record(2, "TRUE", "checkout"),
+        BookRecord { tags: scan, ..record(3, "Q1*1", "till") },
+    ];
+    site.seal(1, &records);
+    let bytes = site.export(Format::English).unwrap();
+    assert!(bytes.starts_with("\u{feff}Finished (UTC+08:00),Created (UTC+08:00),Kind,".as_bytes()));
+    let rows = Vec::from_iter(csv::Reader::from_reader(&*bytes).records().map(Result::unwrap));
+    assert_eq!(
+        [0, 2, 3, 4, 8].map(|at| &rows[0][at]),
+        ["2026-12-18 00:00:00", "Payment", "Paid", "Harbour", "12.50"]
+    );
+    assert_eq!([&rows[1][14], &rows[2][14]], ["own*1", "'TRUE"]);
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| &row[22])), ["'JAN-08", "", "", ""]);
 }

@@ -84,6 +84,8 @@ fn an_invalid_parameter_is_rejected_with_its_name_and_the_cause() {
     assert_eq!(export("excel=true"), Ok(Format::Excel));
     assert_eq!([export("lang=en"), export("lang=zh")], [Ok(Format::Csv), Ok(Format::Chinese)]);
     assert_eq!(export("lang=zh&excel=true"), Ok(Format::Chinese));
+    assert_eq!(export("format=sheet"), Ok(Format::English));
+    assert_eq!(export("format=sheet&lang=zh"), Ok(Format::Chinese));
     for query in ["lang=de", "lang=zh&format=jsonl"] {
         assert_eq!(export(query).unwrap_err().parameter, "lang");
     }

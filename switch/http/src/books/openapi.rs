@@ -36,7 +36,11 @@ pub(crate) fn operations() -> [(&'static str, Value); 10] {
         "Also group by `channel`, `provider`, `account`, `method`, `scene`, `reason`, `hour` (`00` to `23`), `receiver` or `tag.NAME`.",
     )];
     let format = vec![
-        query("format", one_of(&["csv", "parquet", "jsonl"]), "The file format; `csv` by default."),
+        query(
+            "format",
+            one_of(&["csv", "parquet", "jsonl", "sheet"]),
+            "The file format; `csv` by default. `sheet`: CSV in words and major units, in the language `lang`.",
+        ),
         query("excel", flag(), "CSV with a byte order mark and decimal amounts, and no formulas."),
         query("lang", one_of(&["en", "zh"]), "`zh`: CSV for spreadsheets, in Chinese and yuan."),
     ];

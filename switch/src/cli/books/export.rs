@@ -13,7 +13,7 @@ pub(super) struct ExportArgs {
     /// The file to write; default: the standard output.
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Default: the file's extension, or csv.
+    /// Default: the file's extension, or csv. sheet: CSV for a merchant, in words and major units.
     #[arg(long, value_parser = FORMATS)]
     format: Option<String>,
     /// CSV for a spreadsheet: with a byte order mark, and an apostrophe before text that it would
@@ -27,7 +27,7 @@ pub(super) struct ExportArgs {
     filter: FilterArgs,
 }
 
-const FORMATS: [&str; 3] = ["csv", "parquet", "jsonl"];
+const FORMATS: [&str; 4] = ["csv", "parquet", "jsonl", "sheet"];
 
 pub(super) fn run(
     out: &mut impl Write,
