@@ -11,7 +11,7 @@ import (
 type PortalSessionRequest struct {
 	_     struct{} // rules out unkeyed literals
 	MchID string   `json:"-"`
-	User  string   `json:"user"` // recorded as the author of changes; at most 25 ASCII characters
+	User  string   `json:"user"` // recorded as the author of changes; at most 254 ASCII characters
 
 	// RefundLimits allows refunds: for each currency, the most that all refunds of one payment may
 	// total, in minor units.
@@ -28,6 +28,7 @@ type PortalSession struct {
 	_       struct{}  // rules out unkeyed literals
 	URL     string    `json:"url"`        // a secret: redirect the browser at once, and do not log it
 	Expires UnixMilli `json:"expires_ms"` // of the URL, not of the session
+	User    string    `json:"user"`       // as recorded: a name of more than 25 characters is shortened
 }
 
 // CreatePortalSession issues a session. It needs HTTP, with a token or client certificate.

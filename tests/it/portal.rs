@@ -75,6 +75,7 @@ fn a_session_reaches_only_its_merchant_and_store_and_only_while_its_issuer_could
     let platform = Platform::open();
     each_kind_of_session_has_its_routes(&platform);
     a_clerk_sees_only_its_store(&platform);
+    long_users_stay_distinct_and_a_null_store_opens_nothing(&platform);
     another_merchant_sees_and_changes_nothing(&platform);
     invalid_sessions_have_no_route(&platform);
     sessions_end_with_their_issuer(&platform);
@@ -241,6 +242,34 @@ fn each_kind_of_session_has_its_routes(platform: &Platform) {
     for report in ["statements", "operations"] {
         let path = format!("/v1/{report}/{OWN}?month=2026-01");
         assert_status(&platform.all.send("GET", &path, ""), 200);
+    }
+}
+
+fn long_users_stay_distinct_and_a_null_store_opens_nothing(platform: &Platform) {
+    let issue =
+        |body: Value| platform.all.call("POST", &format!("/v1/portal-sessions/{OWN}"), &body);
+    assert_status(&issue(json!({ "user": "clerk", "store": null })), 400);
+    let users = [
+        "oAAAAAAAAAAAAAAAAAAAAAAAAAAA",
+        "oAAAAAAAAAAAAAAAAAAAAAAAAAAB",
+        "3f2b8c1e-9d4a-4f6b-8a7c-5e1d2b3a4c5d",
+        "li.na@shop-platform.example",
+    ];
+    let names = users.map(|user| {
+        let issued = issue(json!({ "user": user }));
+        assert_status(&issued, 200);
+        issued.json()["user"].as_str().unwrap().to_owned()
+    });
+    assert_eq!(BTreeSet::from_iter(&names).len(), users.len());
+    for (at, (user, name)) in users.iter().zip(&names).take(2).enumerate() {
+        let token = platform.session(&platform.all, OWN, json!({ "user": user, "codes": true }));
+        let code = json!({ "request_id": format!("long-{at}") }).to_string();
+        assert_status(&platform.call(&token, "POST", "/codes", &code), 200);
+        let month = &books::Day::of(now_ms()).to_string()[..7];
+        wait_until("the log names the user", || {
+            let log = platform.all.get(&format!("/v1/operations/{OWN}?month={month}"));
+            log["operations"][0]["user"] == name.as_str()
+        });
     }
 }
 

@@ -12,12 +12,14 @@ use crate::problem::{NOT_POSSIBLE, Problem};
 use crate::reply;
 use crate::routes::{now_ms, read};
 use crate::server::Peer;
+use aws_lc_rs::digest::{SHA256, digest};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use axum::routing::post;
+use data_encoding::BASE32_NOPAD;
 use protocol::code::Code;
 use protocol::money::{Amount, Currency};
 use protocol::text::{self, TAG_VALUE_MAX};
@@ -29,13 +31,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 const SESSIONS: &str = "/v1/portal-sessions/{mch_id}";
+/// The longest email address.
+const USER_MAX: usize = 254;
 /// What `portal:` leaves of an author's 32 bytes.
-const USER_MAX: usize = 25;
+const RECORDED_MAX: usize = 25;
+/// How much of a longer name is recorded. `~` and 65 bits of its hash fill the rest.
+const RECORDED_START: usize = 11;
 
 request! {
     /// Who opens the portal, and what they may do. Every session may read.
     struct PortalSessionRequest {
-        /// Your name for the person: 1 to 25 printable ASCII characters without & and =. It is
+        /// Your name for the person: 1 to 254 printable ASCII characters without & and =. It is
         /// recorded as the author of refunds and of changes to codes.
         user: Signable<USER_MAX>,
         /// Allows refunds: the most that all refunds of one payment may total, in minor units by
@@ -58,6 +64,9 @@ object! {
         url: String,
         /// When the URL stops working, Unix milliseconds. The session lasts an hour.
         expires_ms: u64,
+        /// The name that the portal shows and records: `user`, or its start and a hash of the
+        /// whole if it has more than 25 characters.
+        user: String,
     }
 }
 
@@ -133,7 +142,7 @@ async fn issue(
     call.command("describe", json!({})).await?;
     let session = Session {
         mch_id: call.mch_id.to_string(),
-        user: request.user.0,
+        user: recorded_name(request.user.0),
         store: request.store.map(|it| it.0),
         refund_limits: request.refund_limits.map(|it| it.0).unwrap_or_default(),
         codes: request.codes == Some(true),
@@ -143,7 +152,19 @@ async fn issue(
         address: Some(call.caller),
     };
     let url = format!("{origin}/m/#{}", session.seal(&key, Form::Ticket)?);
-    Ok(reply::json(true, 0, &PortalSession { url, expires_ms: session.expires_ms(Form::Ticket) }))
+    let expires_ms = session.expires_ms(Form::Ticket);
+    Ok(reply::json(true, 0, &PortalSession { url, expires_ms, user: session.user }))
+}
+
+/// Shortens an ASCII name to what the log can store. One that looks shortened is hashed too, so
+/// that nobody can choose the recorded name of somebody else.
+fn recorded_name(user: String) -> String {
+    let looks_shortened = user.len() == RECORDED_MAX && user.as_bytes()[RECORDED_START] == b'~';
+    if user.len() <= RECORDED_MAX && !looks_shortened {
+        return user;
+    }
+    let hash = BASE32_NOPAD.encode(digest(&SHA256, user.as_bytes()).as_ref()).to_lowercase();
+    format!("{}~{}", &user[..RECORDED_START], &hash[..RECORDED_MAX - RECORDED_START - 1])
 }
 
 impl PortalSessionRequest {
@@ -231,9 +252,19 @@ mod tests {
     }
 
     #[test]
+    fn a_long_name_is_recorded_as_its_start_and_a_hash() {
+        let recorded = |user: &str| recorded_name(user.to_owned());
+        assert_eq!(recorded(&"a".repeat(25)), "a".repeat(25));
+        let name = recorded("li.na@shop-platform.example");
+        assert_eq!(name, "li.na@shop-~67pi7dblnmhq5");
+        assert_ne!(recorded("li.na@shop-platform.example.org"), name);
+        assert_ne!(recorded(&name), name);
+    }
+
+    #[test]
     fn an_invalid_request_names_its_field() {
         assert_eq!(invalid_field(r#""user":"a","store":"b","refund_limits":{"CNY":1}"#), None);
-        for user in ["", " ", "李娜", &"a".repeat(26)] {
+        for user in ["", " ", "李娜", &"a".repeat(255)] {
             assert_eq!(invalid_field(&format!(r#""user":"{user}""#)).as_deref(), Some("user"));
         }
         for (name, value) in [

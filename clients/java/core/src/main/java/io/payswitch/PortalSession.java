@@ -21,6 +21,11 @@ public final class PortalSession {
     return data.url;
   }
 
+  /** Returns the user as recorded: a name of more than 25 characters is shortened. */
+  public String getUser() {
+    return data.user;
+  }
+
   /** Returns when the URL expires. A session that it has opened lasts longer. */
   public Instant getExpires() {
     return Instant.ofEpochMilli(data.expiresMs);

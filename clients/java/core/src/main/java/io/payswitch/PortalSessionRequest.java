@@ -15,7 +15,7 @@ public final class PortalSessionRequest {
   private boolean codes;
   private String returnUrl;
 
-  /** The user is recorded as the author of changes, and has at most 25 ASCII characters. */
+  /** The user is recorded as the author of changes, and has at most 254 ASCII characters. */
   public PortalSessionRequest(String mchId, String user) {
     this.mchId = mchId;
     this.user = user;

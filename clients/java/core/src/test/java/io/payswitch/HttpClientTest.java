@@ -485,12 +485,13 @@ class HttpClientTest {
 
   @Test
   void portalSessionsCarryOnlyTheGivenRights() throws Exception {
-    HttpHandler issued = ok("{'url':'https://qr.example/m/#t','expires_ms':7}");
+    HttpHandler issued = ok("{'url':'https://qr.example/m/#t','expires_ms':7,'user':'u'}");
     expect(issued, issued, ok(PAID), problem("INVALID_FIELD", "no", "never", ""));
     var request = new PortalSessionRequest("m", "u");
     PortalSession session = client.createPortalSession(request);
     assertEquals("https://qr.example/m/#t", session.getUrl());
     assertEquals(Instant.ofEpochMilli(7), session.getExpires());
+    assertEquals("u", session.getUser());
     assertEquals("/a/v1/portal-sessions/m {'user':'u'}", requests.take().replace('"', '\''));
     client.createPortalSession(request.refundLimit("CNY", 5).store("茶").codes(true).returnUrl("r"));
     assertEquals(

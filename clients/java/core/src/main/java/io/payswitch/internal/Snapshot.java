@@ -52,6 +52,7 @@ public final class Snapshot {
   public String id;
   public Map<String, String> tags;
   public String url;
+  public String user;
   public String subject;
   public long timeExpire;
   public Snapshot payment;
