@@ -28,6 +28,8 @@ const EXPECTED: &[(&str, &str, &str)] = &[
     ("GET", "@/refunds", ALL),
     ("GET", "@/receipt", ALL),
     ("GET", "@/refunds/{out_refund_no}/receipt", ALL),
+    ("GET", "@/advice", ALL),
+    ("GET", "@/refunds/{out_refund_no}/advice", ALL),
     ("GET", "@/refundable", "refunds"),
     ("POST", "@/refunds", "refunds"),
     ("GET", "/statement", WHOLE_MERCHANT),

@@ -35,7 +35,7 @@ pub use adapter::{Adapter, Call, ProbeError, Remark};
 pub use callback::{Callback, CallbackReply, decode_operation, encode_operation, order_id_in};
 pub use keys_file::{AccountCertificate, Digests, FileError, Files, KeysFile, Loaded};
 pub use message::*;
-pub use switch_contract::Contract;
+pub use switch_contract::{Contract, advice};
 
 use protocol::code::Method;
 use serde::Serialize;

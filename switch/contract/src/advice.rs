@@ -12,3 +12,14 @@ pub const AWAIT_SALES: &str = "the merchant's sales today are too small for the 
 /// The provider has declined a refund for the merchant's balance.
 pub const TOP_UP_AND_REPEAT: &str = "the merchant's balance at the provider was too low for the \
     refund: top it up, then request the refund again with a new out_refund_no";
+
+/// Returns the code by which pages translate one of these texts.
+pub fn code(advice: &str) -> Option<&'static str> {
+    match advice {
+        TOP_UP => Some("TOP_UP"),
+        UNFREEZE => Some("UNFREEZE"),
+        AWAIT_SALES => Some("AWAIT_SALES"),
+        TOP_UP_AND_REPEAT => Some("TOP_UP_AND_REPEAT"),
+        _ => None,
+    }
+}

@@ -14,6 +14,7 @@
 //! | `page` | the page, whose scripts are in the folder of that name |
 
 mod admission;
+mod advice;
 pub(crate) mod api;
 mod exchange;
 mod page;

@@ -5,6 +5,7 @@ use protocol::id::{ChannelNo, ShortText};
 
 use super::sentences::{Narrator, why_adoption_is_manual};
 use crate::admin::api::{CardIds, InDoubt, LatestEvidence};
+use crate::channel::advice;
 use crate::clock;
 use crate::engine::order::{AttemptState, Class, PayFlags};
 use crate::engine::{AttemptView, DoubtView, Engine, FollowUpView, Progress};
@@ -145,7 +146,9 @@ fn charge_cause(attempt: &AttemptView, doubt: &DoubtView) -> Cause {
 fn refund_cause(refund: &FollowUpView, doubt: &DoubtView) -> Cause {
     if refund.state != RefundState::Manual {
         return match (doubt.progress, refund.class) {
-            (Progress::Stuck(advice), _) => ("NEEDS_ACTION", advice.into()),
+            (Progress::Stuck(text), _) => {
+                (advice::code(text).unwrap_or("NEEDS_ACTION"), text.into())
+            }
             (Progress::AwaitingRetry, _) => {
                 ("RETRYING", "the provider rejected it temporarily; payswitch is retrying".into())
             }

@@ -29,11 +29,10 @@ use axum::routing::get;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use protocol::client::ForcedOut;
-use protocol::client::Signer;
+use protocol::client::{ForcedOut, Signer, WithParts};
 use protocol::code::{Code, OrderState};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
-use protocol::message::{Auth, OrderRef, OrderRequest, QueryRefund};
+use protocol::message::{Auth, OrderRef, OrderReply, OrderRequest, QueryRefund, RefundReply};
 use rustls::ClientConfig;
 use sites::{FetchError, Sites};
 use std::net::IpAddr;
@@ -295,21 +294,45 @@ impl MerchantCall {
         Signer::certificate().for_caller(self.caller).for_report()
     }
 
-    /// Queries the leader for when the payment became final. Returns `None` if it is still open.
+    /// Queries the leader for a payment.
+    pub(super) async fn query_payment(
+        &self,
+        out_trade_no: OutTradeNo,
+    ) -> Result<WithParts<OrderReply>, Problem> {
+        let (mch_id, order) = (self.mch_id, OrderRef::OutTradeNo(out_trade_no));
+        let request = OrderRequest { mch_id, order, refresh: false, wait_ms: 0, auth: Auth::NONE };
+        let client = self.server.client.acquire().await?;
+        let found = client.query_with_parts(&request, &self.signer(), self.server.deadline).await;
+        let found = found.map_err(|error| Problem::from(error).for_read())?;
+        require_ok(found.reply.code, found.reply.retry_after_ms)?;
+        if found.reply.transaction_id.is_none() {
+            let why = "this order ID was closed before any payment request arrived";
+            return Err(Problem::of(Code::OrderNotFound).because(why));
+        }
+        Ok(found)
+    }
+
+    /// Queries the leader for a refund.
+    pub(super) async fn query_refund(
+        &self,
+        out_trade_no: OutTradeNo,
+        out_refund_no: OutRefundNo,
+    ) -> Result<WithParts<RefundReply>, Problem> {
+        let (mch_id, order) = (self.mch_id, OrderRef::OutTradeNo(out_trade_no));
+        let request = QueryRefund { mch_id, order, out_refund_no, auth: Auth::NONE };
+        let (client, within) = (self.server.client.acquire().await?, self.server.deadline);
+        let found = client.query_refund_with_parts(&request, &self.signer(), within).await;
+        let found = found.map_err(|error| Problem::from(error).for_read())?;
+        require_ok(found.reply.code, found.reply.retry_after_ms)?;
+        Ok(found)
+    }
+
+    /// Returns when the payment became final, or `None` if it is still open.
     pub(super) async fn payment_finished(
         &self,
         out_trade_no: OutTradeNo,
     ) -> Result<Option<Finished>, Problem> {
-        let (mch_id, order) = (self.mch_id, OrderRef::OutTradeNo(out_trade_no));
-        let request = OrderRequest { mch_id, order, refresh: false, wait_ms: 0, auth: Auth::NONE };
-        let client = self.server.client.acquire().await?;
-        let reply = client.query(&request, &self.signer(), self.server.deadline).await;
-        let reply = reply.map_err(|error| Problem::from(error).for_read())?;
-        require_ok(reply.code, reply.retry_after_ms)?;
-        if reply.transaction_id.is_none() {
-            let why = "this order ID was closed before any payment request arrived";
-            return Err(Problem::of(Code::OrderNotFound).because(why));
-        }
+        let reply = self.query_payment(out_trade_no).await?.reply;
         let refunded = if reply.state == OrderState::Paid { reply.refunded } else { 0 };
         Ok(reply.state.is_final().then_some(Finished { at_ms: reply.finished_at_ms, refunded }))
     }
@@ -320,12 +343,7 @@ impl MerchantCall {
         out_trade_no: OutTradeNo,
         out_refund_no: OutRefundNo,
     ) -> Result<Option<Finished>, Problem> {
-        let (mch_id, order) = (self.mch_id, OrderRef::OutTradeNo(out_trade_no));
-        let request = QueryRefund { mch_id, order, out_refund_no, auth: Auth::NONE };
-        let client = self.server.client.acquire().await?;
-        let reply = client.query_refund(&request, &self.signer(), self.server.deadline).await;
-        let reply = reply.map_err(|error| Problem::from(error).for_read())?;
-        require_ok(reply.code, reply.retry_after_ms)?;
+        let reply = self.query_refund(out_trade_no, out_refund_no).await?.reply;
         Ok(super::hold::StateReply::is_final(&reply)
             .then_some(Finished { at_ms: reply.finished_at_ms, refunded: 0 }))
     }

@@ -4,7 +4,7 @@
 //! permanent URL.
 
 use super::session::{Form, Session, ended};
-use super::{Admitted, Portal, refund};
+use super::{Admitted, Portal, advice, refund};
 use crate::api_server::ApiServer;
 use crate::problem::Problem;
 use crate::routes::now_ms;
@@ -55,6 +55,8 @@ fn table() -> Vec<Route> {
         get("/payments/{out_trade_no}/refunds", Right::Read, books::refunds),
         get("/payments/{out_trade_no}/receipt", Right::Read, books::receipt),
         get("/payments/{out_trade_no}/refunds/{out_refund_no}/receipt", Right::Read, books::refund_receipt),
+        get("/payments/{out_trade_no}/advice", Right::Read, advice::payment),
+        get("/payments/{out_trade_no}/refunds/{out_refund_no}/advice", Right::Read, advice::refund),
         get("/payments/{out_trade_no}/refundable", Right::Refunds, refund::refundable),
         post("/payments/{out_trade_no}/refunds", Right::Refunds, refund::refund),
         get("/statement", Right::AllStores, books::statement),
