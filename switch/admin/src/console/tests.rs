@@ -5,7 +5,7 @@ use crate::engine::RejectKind;
 use crate::metrics::alarms::Alarm;
 use std::fs;
 use std::path::Path;
-use switch_http::assets::testing::{calls, check_styles, check_translations, dictionary, literal};
+use switch_http::assets::testing::{calls, check_styles, check_translations, dictionary, literal, placeholders};
 
 /// The error codes that follow an HTTP status in the Rust files below `folder`.
 fn error_codes(folder: &Path) -> Vec<String> {
@@ -33,6 +33,15 @@ fn the_style_sheets_use_only_what_chrome_109_has() {
 #[test]
 fn every_text_has_a_translation_with_the_same_placeholders() {
     check_translations(&ASSETS);
+}
+
+#[test]
+fn every_alarm_names_the_same_values_in_chinese() {
+    let known = dictionary(&ASSETS, "CODES");
+    for row in Alarm::ALL.iter().map(|alarm| alarm.row()) {
+        let chinese = known[format!("alarm.{}", row.name).as_str()];
+        assert_eq!(placeholders(chinese), placeholders(row.sentence), "{}", row.name);
+    }
 }
 
 #[test]

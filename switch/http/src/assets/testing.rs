@@ -32,7 +32,8 @@ pub fn literal(source: &str) -> Option<&str> {
     Some(source.trim_start().strip_prefix('"')?.split_once('"')?.0)
 }
 
-fn placeholders(text: &str) -> BTreeSet<&str> {
+/// The `{names}` in a text.
+pub fn placeholders(text: &str) -> BTreeSet<&str> {
     text.split(['{', '}']).skip(1).step_by(2).collect()
 }
 

@@ -171,24 +171,35 @@ function seen_from_here(alarm, site) {
   return { ...alarm, name: "LinkDown", text, command, labels: { site: `${site}`, peer } };
 }
 
-/** Equal for alarms that differ only in their site. @param {Alarm} alarm */
-const problem_of = ({ name, text, labels, detail }) => JSON.stringify([name, { ...labels, site: "" }, name === "AccountOut" ? text.split(": ")[1] : detail]);
+/** Alarms that a channel's outage raises besides its own. */
+const OUTAGE_EFFECTS = ["NotSent", "ApprovalsFell", "ChannelFull", "CallbacksMissing"];
+/** Alarms whose detail is each site's own measure of one problem. */
+const MEASURED = ["ChannelDown", "BacklogOld", "InDoubtTooLong", "EventsUnsubscribed"];
 
-/** Alarms of all sites, the most urgent first. `also`: sites that have the same trouble. */
+/** Equal for alarms that differ only in their site and channel. @param {Alarm} alarm */
+const problem_of = ({ name, text, labels, detail }) =>
+  JSON.stringify([name, { ...labels, site: "", channel: "" }, name === "AccountOut" ? text.split(": ")[1] : MEASURED.includes(name) || detail]);
+
+/** Every alarm of every site. What a site said before it went away may have ended since. */
+export const raised = () => [...samples].flatMap(([site, { status }]) => (is_fresh(site) ? status.alarms.map(alarm => seen_from_here(alarm, site)) : []));
+
+/** @template T @param {T[]} all @param {(item: T) => string} key @returns {T[][]} */
+function groups(all, key) {
+  const map = new Map();
+  for (const item of all) map.set(key(item), [...(map.get(key(item)) ?? []), item]);
+  return [...map.values()];
+}
+
+/** Each problem once, the most urgent first. `also` and `also_channels` have the other sites and channels that share it. */
 export function alarms() {
-  /** @type {Map<string, Alarm & { also: number[] }>} */
-  const all = new Map();
-  for (const [site, { status }] of samples) {
-    // What a site said before it went away may have ended since.
-    if (!is_fresh(site)) continue;
-    for (const alarm of status.alarms.map(alarm => seen_from_here(alarm, site))) {
-      const trouble = problem_of(alarm);
-      const known = all.get(trouble);
-      if (!known) all.set(trouble, { ...alarm, also: [] });
-      else if (known.labels.site !== alarm.labels.site) known.also.push(site);
-    }
-  }
-  return [...all.values()].sort((a, b) => a.severity.localeCompare(b.severity));
+  const all = raised(), outages = all.filter(({ name }) => name === "ChannelDown").map(({ labels }) => labels);
+  const causes = all.filter(({ name, labels: { channel, site } }) =>
+    !OUTAGE_EFFECTS.includes(name) || !outages.some(it => it.channel === channel && it.site === (site ?? it.site)));
+  const by_channel = groups(causes, it => `${problem_of(it)} ${it.labels.channel}`)
+    .map(same => ({ ...same[0], also: [...new Set(same.map(it => it.labels.site))].slice(1) }));
+  return groups(by_channel, it => `${problem_of(it)} ${it.labels.site} ${it.also}`)
+    .map(([first, ...others]) => ({ ...first, also_channels: others.map(it => it.labels.channel) }))
+    .sort((a, b) => a.severity.localeCompare(b.severity));
 }
 
 /** The last 20 events of all sites, the newest first. */

@@ -4,7 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
 import { capital, clock } from "./format.js";
 import { by_code, rich, t } from "./language.js";
-import { alarms, answer, answered_ms, is_fresh, samples, silent_ms } from "./live.js";
+import { alarms, answer, answered_ms, is_fresh, raised, samples, silent_ms } from "./live.js";
 import { aside, copyable, merchant_link } from "./parts.js";
 import { METHODS, SERVICES, word } from "./words.js";
 
@@ -15,12 +15,26 @@ const FAILING = ["ShardWithoutLeader", "NotSent"];
 /** Alarms whose detail begins with a merchant ID. */
 const OF_MERCHANT = ["MerchantFrozen", "RiskFound"];
 
+/** The values in an alarm's translation. A link's cause comes in English, as in `UDP blocked`. @param {Alarm} alarm */
+function values({ labels }) {
+  const cause = (labels.cause ?? "down").toLowerCase().replace(/^(link|handshake) /, "").replace(" ", "_");
+  return { ...labels, cause: by_code(`link.${cause}`) || labels.cause, rule: by_code(`rule.${labels.rule}`) || labels.rule };
+}
+
 /** @param {Alarm} alarm */
-function trouble({ name, text, since_ms, also, detail = "" }) {
+function trouble(alarm) {
+  const { name, text, since_ms, also, also_channels, detail = "" } = alarm;
   const mch = OF_MERCHANT.includes(name) && /^[\w-]+/.exec(detail)?.[0];
-  const translation = by_code(`alarm.${name}`);
+  const translation = by_code(`alarm.${name}`, values(alarm));
   const what = t("{alarm} (since {time}).", { alarm: translation || capital(text), time: clock(since_ms) });
-  return html`${what}${mch ? html` ${merchant_link(mch)}` : nothing}${also.length ? ` ${t("Also at site {sites}.", { sites: also.join(", ") })}` : nothing}${aside(translation && capital(text))}`;
+  const others = [also_channels.length && t("Also at channel {channels}.", { channels: also_channels.join(", ") }), also.length && t("Also at site {sites}.", { sites: also.join(", ") })];
+  return html`${what}${mch ? html` ${merchant_link(mch)}` : nothing}${others.filter(Boolean).map(it => ` ${it}`)}${aside(translation && detail)}`;
+}
+
+/** A drain raises no alarm, but a forgotten one costs a site. */
+function drained_sites() {
+  const sites = answer?.own.status.drained.join(", ");
+  return sites && t("Site {sites} is drained, and leads no shards until it is undrained.", { sites });
 }
 
 /** Where its command is to be run. @param {Alarm} alarm */
@@ -53,14 +67,14 @@ export function verdict() {
     return { tone: "bad", mark: "✕ ", text: t("{who} has not responded since {time}.", { who, time: clock(silent_ms) }) };
   }
   if (!answer) return undefined;
-  const all = alarms(), [first] = all;
-  const is_flowing = [...samples.keys()].some(takes_payments) && !all.some(({ name }) => FAILING.includes(name));
+  const [first] = alarms(), drained = drained_sites();
+  const is_flowing = [...samples.keys()].some(takes_payments) && !raised().some(({ name }) => FAILING.includes(name));
   const lost = answer.own.status.unserved?.map(unserved).join("; ");
   const flow = lost ? t("Some payments have no channel: {lost}.", { lost }) : t("Payments are operational.");
-  const calm = is_flowing ? t("No active alarms.") : t("No ready site has an available channel.");
+  const calm = is_flowing ? drained || t("No active alarms.") : t("No ready site has an available channel.");
   return {
-    tone: !is_flowing || first?.severity === "page" ? "bad" : first || lost ? "wait" : "good",
-    mark: !is_flowing ? "✕ " : first || lost ? "! " : "",
+    tone: !is_flowing || first?.severity === "page" ? "bad" : first || lost || drained ? "wait" : "good",
+    mark: !is_flowing ? "✕ " : first || lost || drained ? "! " : "",
     text: html`${is_flowing ? flow : t("Payments are failing.")} ${first ? trouble(first) : calm}`,
   };
 }
@@ -78,10 +92,11 @@ function elsewhere() {
 }
 
 function troubles() {
-  const [first, ...more] = alarms();
-  if (!first) return nothing;
+  const [first, ...more] = alarms(), drained = drained_sites();
+  const undrain = drained ? html`<li>${first ? drained : nothing} <a href=${address("sites")}>${t("Sites")}</a></li>` : nothing;
+  if (!first) return drained ? html`<ul class="troubles">${undrain}</ul>` : nothing;
   return html`<ul class="troubles"><li>${rich("First, run {command} {where}.", { where: where(first), command: copyable(first.command) })} ${runbook(first)}</li>
-    ${more.map(alarm => html`<li>${trouble(alarm)} ${capital(where(alarm))}: ${copyable(alarm.command)} ${runbook(alarm)}</li>`)}</ul>`;
+    ${more.map(alarm => html`<li>${trouble(alarm)} ${capital(where(alarm))}: ${copyable(alarm.command)} ${runbook(alarm)}</li>`)}${undrain}</ul>`;
 }
 
 /** The head of the overview: the sentence, and all that is wrong. */

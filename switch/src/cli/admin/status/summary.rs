@@ -43,6 +43,9 @@ fn verdict(status: &Status) -> String {
             None => it.methods.join(", "),
         });
         format!("Some payments have no channel: {}.", Vec::from_iter(lost).join("; "))
+    } else if status.alarms.is_empty() && !status.drained.is_empty() {
+        let sites = Vec::from_iter(status.drained.iter().map(u16::to_string)).join(", ");
+        format!("Payments are operational, but site {sites} is drained.")
     } else if status.alarms.is_empty() {
         "Payments are operational.".to_owned()
     } else {
