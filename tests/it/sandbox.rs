@@ -2,9 +2,11 @@
 
 use serde_json::{Value, json};
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+use switch::channel::wechatpay::oauth;
+use switch::config::{Config, http::HttpConfig};
 use tests::{Ports, Process, done, http, wait_until};
 
 /// The sandbox, and the file that is its standard input. It reads EOF between commands.
@@ -124,6 +126,40 @@ fn open_portal(link: &str) -> Value {
     session
 }
 
+/// The hosts of the URLs and `HOST:PORT` pairs in a text.
+fn hosts(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !".:/-_".contains(it));
+    words.filter_map(|word| match word.split_once("://") {
+        Some((_, rest)) => rest.split([':', '/']).next(),
+        None => {
+            let (host, port) = word.rsplit_once(':')?;
+            let is_name = host.contains(|it: char| !it.is_ascii_digit());
+            (is_name && port.parse::<u16>().is_ok_and(|it| it > 0)).then_some(host)
+        }
+    })
+}
+
+/// Reads the configuration as the sites and the HTTP API server do, with its defaults. It calls
+/// nothing, so it must pass before a test enters a secret.
+fn assert_stays_on_loopback(folder: &Path) {
+    let mut settings = format!("{:?}", HttpConfig::load(&folder.join("http.toml")).unwrap());
+    for site in 1..=3 {
+        let config = Config::load(&folder.join(format!("site-{site}.toml"))).unwrap();
+        settings += &format!("{config:?}");
+        for channel in config.channels.iter().filter(|it| it.keys.is_file()) {
+            let text = std::fs::read_to_string(&channel.keys).unwrap();
+            let mut keys: toml::Table = text.parse().unwrap();
+            if channel.kind == "wechatpay" {
+                keys.entry("oauth_api").or_insert(oauth::API.into());
+            }
+            settings += &format!("{keys:?}");
+        }
+    }
+    assert!(settings.contains("oauth_api") && settings.contains("wechat_api"));
+    let hosts = std::collections::BTreeSet::from_iter(hosts(&settings));
+    assert_eq!(hosts, ["127.0.0.1"].into());
+}
+
 #[test]
 fn a_sandbox_that_cannot_start_leaves_no_ready_file() {
     let dir = tempfile::tempdir().unwrap();
@@ -180,8 +216,14 @@ fn a_killed_sandbox_resumes_and_refunds_its_earlier_payments() {
     tests::assert_fails(&command(&[]).output().unwrap(), 3, "are in use");
     let greeting = first.printed();
     first.kill();
+    // Earlier releases left this address at its default. No account here has an AppSecret.
+    let file = dir.path().join("kept/channels/wechat-global.toml");
+    let mut keys: toml::Table = std::fs::read_to_string(&file).unwrap().parse().unwrap();
+    keys.remove("oauth_api");
+    std::fs::write(file, keys.to_string()).unwrap();
 
     let (mut second, resumed) = start("second", &[]);
+    assert_stays_on_loopback(&dir.path().join("kept"));
     assert!(ready["webhook_secret"].is_string());
     assert_eq!(resumed, ready);
     assert_eq!(labelled(&second.printed(), "store"), labelled(&greeting, "store"));
@@ -255,6 +297,8 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     for step in ["Creating sample sales", "quit"] {
         wait_until(step, || it.process.printed().contains(step) || !it.process.is_running());
     }
+    let folder = std::fs::read_dir(&temporary).unwrap().next().unwrap().unwrap().path();
+    assert_stays_on_loopback(&folder);
     let greeting = it.process.printed();
     let links: Vec<&str> =
         greeting.split_whitespace().filter(|it| it.contains("#login=")).collect();
@@ -291,9 +335,9 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
 
     let owner = open_portal(labelled(&greeting, "owner"));
     assert!(owner["codes"] == true && owner["refund_limits"]["CNY"].is_i64(), "{owner}");
+    assert!(owner["refund_limits"]["HKD"].is_i64(), "{owner}");
     assert_eq!(open_portal(labelled(&it.types("portal", "/harbour"), "clerk"))["store"], "harbour");
 
-    let folder = std::fs::read_dir(&temporary).unwrap().next().unwrap().unwrap().path();
     let payswitch = |args: &[&str]| {
         let mut command = Command::new(tests::binaries().join("payswitch"));
         command.args(args).arg("--config").arg(folder.join("site-1.toml"));
@@ -309,6 +353,33 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     let found = || payswitch(&["books", "list", "--ref", reference]).contains("PAID");
     wait_until("the payment on the wallet's bill", found);
     assert!(bill.contains("UnionPay: paid "), "{bill}");
+
+    let shop = payswitch(&["admin", "--json", "merchant", "show", "hk-shop"]);
+    assert_eq!(shop.parse::<Value>().unwrap()["limits"]["utc_offset"], "+08:00");
+    let reconciled = it.types("reconcile", "3 payments of 520.50 HKD");
+    let day = &reconciled.split_once("--day=").unwrap().1[..10];
+    let statement = payswitch(&["statement", "--mch", "hk-shop", "--from", day, "--to", day]);
+    assert!(statement.contains("in HKD") && statement.contains("520.50"), "{statement}");
+
+    let spare = it.types("keys", "of the appid");
+    let last_word = |label| {
+        let line = spare.lines().find(|it| it.trim().starts_with(label)).unwrap();
+        line.rsplit(' ').next().unwrap()
+    };
+    let partner = last_word("account").split('/').next().unwrap();
+    let files = [
+        ("certificate", "partner_cert.pem"),
+        ("key", "partner_key.pem"),
+        ("api_key", "partner_apiv3.key"),
+        ("app_secret", "wechat_app.secret"),
+    ];
+    let files = files.map(|(name, file)| format!("{name}={}/channels/{file}", folder.display()));
+    let appid = format!("appid={}", last_word("AppSecret"));
+    let put = ["admin", "--json", "keys", "put", "wechatpay", partner, &appid];
+    payswitch(&[&put[..], &files.each_ref().map(String::as_str)].concat());
+    let keys = payswitch(&["admin", "--json", "keys", "show", "wechatpay", partner]);
+    let keys: Value = keys.parse().unwrap();
+    assert!(keys["state"] == "active" && keys["in_file"] == false, "{keys}");
 
     it.types("kill 9", "Which site");
     it.types("kill 3", "is killed");

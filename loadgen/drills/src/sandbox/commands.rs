@@ -1,9 +1,9 @@
 //! The commands that the user can type into the sandbox's terminal.
 
 use super::shops::{self, FIRST_SHOP};
-use super::{IN_DOUBT_AMOUNT, SITES, Sandbox, WALLETS, payer};
+use super::{IN_DOUBT_AMOUNT, SITES, Sandbox, WALLETS, hong_kong, payer, setup};
 use crate::drill::operators::{MANUAL, list_in_doubt};
-use loadgen_common::Failure;
+use loadgen_common::{Failure, config};
 use loadgen_simulators::providers::WalletKind;
 use loadgen_simulators::web::bill::yuan;
 use loadgen_simulators::web::time;
@@ -13,6 +13,7 @@ const HELP: &str = "  \
   login               new links to the console
   link                a new payment link, and the phone that pays it
   portal              links to the merchant portal
+  keys                a WeChat Pay account whose keys you can enter in the console
   pay URL             pay a payment link without a browser
   status              the state of the sites, and the shops' sales
   bill                what the last payers see in their wallets
@@ -30,6 +31,7 @@ enum Command<'a> {
     Login,
     PaymentLink,
     Portal,
+    Keys,
     Pay(&'a str),
     Status,
     Kill(u8),
@@ -73,6 +75,7 @@ impl<'a> Command<'a> {
             ["login"] => Self::Login,
             ["link"] => Self::PaymentLink,
             ["portal"] => Self::Portal,
+            ["keys"] => Self::Keys,
             ["pay", ..] => Self::Pay(line.split_whitespace().nth(1).ok_or("Which link?")?),
             ["status"] => Self::Status,
             ["kill", rest @ ..] => Self::Kill(site(rest)?),
@@ -110,6 +113,7 @@ impl Sandbox {
             Command::Login => self.login().await?,
             Command::PaymentLink => self.checkout.print(&self.shops).await,
             Command::Portal => self.portal.print(),
+            Command::Keys => self.print_spare_keys()?,
             Command::Pay(url) => payer::pay_link(&self.stage.deployment, url).await?,
             Command::Status => self.status().await,
             Command::Kill(site) => self.kill(site).await?,
@@ -160,6 +164,26 @@ impl Sandbox {
             let link = output.lines().find(|line| line.starts_with("http"));
             println!("  {title}  {}", link.unwrap_or(output.trim()));
         }
+        Ok(())
+    }
+
+    fn print_spare_keys(&self) -> Result<(), Failure> {
+        let deployment = &self.stage.deployment;
+        let file = |name| deployment.file(&format!("channels/{name}")).display().to_string();
+        let text = |name| deployment.read(&format!("channels/{name}"));
+        println!("Give a merchant this WeChat Pay account, with its keys in certificate mode:");
+        for (name, value) in [
+            ("account", setup::spare_account(deployment)?),
+            ("certificate", file("partner_cert.pem")),
+            ("private key", file("partner_key.pem")),
+            ("API v3 key", text("partner_apiv3.key")?),
+            ("API v2 key", text("partner_apiv2.key")?),
+        ] {
+            println!("  {name:<12} {value}");
+        }
+        let keys: toml::Table = config::read(&deployment.file("channels/wechat.toml"))?;
+        let appid = keys["appid"].as_str().unwrap_or_default();
+        println!("  AppSecret    {}, optional, of the appid {appid}", text("wechat_app.secret")?);
         Ok(())
     }
 
@@ -273,6 +297,10 @@ impl Sandbox {
             self.set_fault(kind, None).await?;
             println!("{}", printed?.trim_end());
         }
+        let args = hong_kong::write_bill(deployment, at_s.unsigned_abs() * 1_000)?;
+        println!("$ payswitch reconcile {}", args.join(" "));
+        let printed = deployment.reconcile(site, &args.each_ref().map(String::as_str)).await?;
+        println!("{}", printed.trim_end());
         Ok(())
     }
 }

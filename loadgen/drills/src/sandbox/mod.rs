@@ -6,6 +6,7 @@
 
 mod checkout;
 mod commands;
+mod hong_kong;
 mod keyboard;
 mod payer;
 mod portal;
@@ -127,7 +128,11 @@ impl Sandbox {
         let mute = format!("--mute-amount={IN_DOUBT_AMOUNT}");
         let gear = Extras {
             resumes,
-            configure: if resumes { None } else { Some(setup::configure) },
+            configure: Some(match (resumes, has_yesterday) {
+                (true, _) => setup::sign_in_locally,
+                (false, true) => |deployment| setup::configure(deployment, -DAY_S),
+                (false, false) => |deployment| setup::configure(deployment, 0),
+            }),
             providers: &Vec::from_iter(providers),
             port_base: if resumes { Some(saved.port_base) } else { port_base(args.port_base)? },
             ahead_s: if has_yesterday { -DAY_S } else { 0 },

@@ -99,7 +99,8 @@ fn session_request<'a>(origin: &str, path: &'a str) -> Option<(&'a str, Value)> 
         [_, store] => json!({"user": "clerk", "store": store}),
         _ => return None,
     };
-    request["refund_limits"] = Value::from_iter(["CNY", "EUR", "USD"].map(|it| (it, REFUND_LIMIT)));
+    request["refund_limits"] =
+        Value::from_iter(["CNY", "EUR", "HKD", "USD"].map(|it| (it, REFUND_LIMIT)));
     request["return_url"] = format!("{origin}{path}").into();
     names.iter().all(|name| is_name(name)).then_some((names[0], request))
 }

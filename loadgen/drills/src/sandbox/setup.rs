@@ -1,10 +1,10 @@
 //! The sandbox's configuration: every product of the manual, with timeouts for a busy machine.
 
-use super::WALLETS;
-use super::shops::{APPLICATION, FIRST_SHOP, HONG_KONG_SHOP};
+use super::shops::{APPLICATION, FIRST_SHOP, HONG_KONG_SHOP, now_s};
+use super::{WALLETS, hong_kong};
 use crate::stage::Stage;
 use loadgen_cluster::{ChannelIds, Deployment};
-use loadgen_common::Failure;
+use loadgen_common::{Failure, config};
 use loadgen_simulators::{acquirer, alipay, unionpay, wechatpay};
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -47,14 +47,17 @@ const WECHAT_KEYS: &str = "channels/wechat-global.toml";
 const WEBHOOK_NETWORKS: &str = "['127.0.0.0/8', '::1', '10.0.0.0/8', '100.64.0.0/10', \
                                 '172.16.0.0/12', '192.168.0.0/16', 'fc00::/7']";
 
-/// Changes the configuration before the sites start.
-pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
+/// Changes the configuration before the sites start, with their clock shifted by `ahead_s`.
+pub(super) fn configure(deployment: &Deployment, ahead_s: i64) -> Result<(), Failure> {
     for (from, to) in SETTINGS {
         deployment.configure(from, to)?;
     }
     deployment.configure("\n[notices]", &format!("{}\n[notices]", agreements(deployment)))?;
     add_global_channels(deployment)?;
     add_contract_channels(deployment)?;
+    hong_kong::expect_bills(deployment, (now_s() + ahead_s).unsigned_abs() * 1_000)?;
+    sign_in_locally(deployment)?;
+    leave_keys_to_staff(deployment)?;
     let edit = |file: &str, from: &str, to: &str| {
         deployment.write(file, &deployment.read(file)?.replace(from, to))
     };
@@ -65,6 +68,30 @@ pub(super) fn configure(deployment: &Deployment) -> Result<(), Failure> {
         edit(&profile, "\nduplicate_refund_booked = true", "")?;
     }
     edit("http.toml", "['127.0.0.1']", WEBHOOK_NETWORKS)
+}
+
+/// Sends merchants' own AppSecrets to the simulator. The default is the real WeChat, which a
+/// sandbox of an earlier release still has when it resumes.
+pub(super) fn sign_in_locally(deployment: &Deployment) -> Result<(), Failure> {
+    let mut keys: toml::Table = config::read(&deployment.file(WECHAT_KEYS))?;
+    let [address, _] = deployment.addresses(&wechatpay::KIND);
+    keys.insert("oauth_api".into(), format!("https://{address}").into());
+    deployment.write(WECHAT_KEYS, &keys.to_string())
+}
+
+/// WeChat Pay's partner account with its sub-merchant. No merchant of the sandbox uses it.
+pub(super) fn spare_account(deployment: &Deployment) -> Result<String, Failure> {
+    Ok(deployment.accounts(&wechatpay::KIND)?.swap_remove(1).1)
+}
+
+/// Takes the spare account out of the keys file, which would override the keys that staff enter.
+fn leave_keys_to_staff(deployment: &Deployment) -> Result<(), Failure> {
+    let mut keys: toml::Table = config::read(&deployment.file(WECHAT_KEYS))?;
+    let spare = spare_account(deployment)?;
+    if let Some(toml::Value::Array(accounts)) = keys.get_mut("accounts") {
+        accounts.retain(|it| it["mchid"].as_str() != spare.split('/').next());
+    }
+    deployment.write(WECHAT_KEYS, &keys.to_string())
 }
 
 /// Returns the TOML for the channel and route of recurring charges.
@@ -96,8 +123,7 @@ channels = [{channel_id}]
 /// Adds the channels of WeChat Pay's global API, and routes to them wherever to the mainland's.
 fn add_global_channels(deployment: &Deployment) -> Result<(), Failure> {
     let ([address, _], mainland) = (deployment.addresses(&wechatpay::KIND), ChannelIds::at(0));
-    // These IDs follow that of the recurring charges.
-    let global = ChannelIds::at(WALLETS.len() + 1);
+    let global = hong_kong::CHANNELS;
     let channels = wechatpay::KIND
         .channels
         .replace("ORDER_NUMBER", &global.order.to_string())
@@ -157,7 +183,8 @@ pub(super) async fn open_hong_kong_shop(deployment: &Deployment) -> Result<(), F
     let account = format!("--account=wechatpay={}", deployment.global_accounts()?[0].1);
     let store =
         ["--mcc=5812", "--store-name=Harbour Tea", "--store-address=1 Queen's Road Central"];
-    let create = [&["merchant", "create", HONG_KONG_SHOP, &account][..], &store].concat();
+    let create = ["merchant", "create", HONG_KONG_SHOP, &account, "--utc-offset=+08:00"];
+    let create = [&create[..], &store].concat();
     // A first attempt may succeed without a response, and then its retry is rejected.
     retry(async || match deployment.admin_output(1, &create).await {
         Err(failure) => {

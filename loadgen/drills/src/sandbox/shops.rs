@@ -2,7 +2,7 @@
 
 use super::saved::SavedState;
 use super::webhook::Webhook;
-use super::{DAY_S, IN_DOUBT_AMOUNT, setup};
+use super::{DAY_S, IN_DOUBT_AMOUNT, hong_kong, setup};
 use hyper::Method;
 use loadgen_cluster::Deployment;
 use loadgen_common::rng::Stream;
@@ -22,9 +22,12 @@ pub(super) const SALE_PREFIX: &str = "sale-";
 pub(super) const FIRST_SHOP: &str = SHOPS[0].mch_id;
 /// The merchant of the application under test. It gets no other payments.
 pub(super) const APPLICATION: &str = "M000005";
-/// The merchant with an account at WeChat Pay's global API. Only the user pays there.
+/// The merchant with an account at WeChat Pay's global API. Only the user pays there today.
 pub(super) const HONG_KONG_SHOP: &str = "hk-shop";
 const SALES_OF_YESTERDAY: u64 = 80;
+/// Yesterday's sales in Hong Kong, in cents.
+const SALES_IN_HONG_KONG: [(&str, i64); 3] =
+    [("Milk tea", 2_800), ("蛋撻", 1_250), ("Tea set", 48_000)];
 /// The number of order IDs reserved for each run, which is enough for three years.
 const SALES_PER_RUN: u64 = 100_000_000;
 /// The mean time between two sales.
@@ -203,6 +206,18 @@ impl Shops {
         let mut sales = JoinSet::new();
         for _ in 0..SALES_OF_YESTERDAY {
             sales.spawn_local(Rc::clone(self).sale(self.next_index(), -DAY_S));
+        }
+        for (subject, amount) in SALES_IN_HONG_KONG {
+            let n = self.next_index();
+            let order = json!({
+                "amount": amount, "currency": hong_kong::CURRENCY, "method": "MICROPAY",
+                "scene": "POS", "payer_token": format!("13{n:016}"),
+                "time_expire": (now_s() - DAY_S + PAYABLE_S) * 1_000,
+                "tags": {"store": "central", "subject": subject},
+            });
+            let is_paid =
+                self.pay(&format!("payments/{HONG_KONG_SHOP}/{SALE_PREFIX}{n:06}"), &order).await;
+            self.count(|tally| tally.paid += u64::from(is_paid));
         }
         sales.join_all().await;
     }
