@@ -36,8 +36,8 @@ pub(super) struct DecideArgs {
     /// rows without a note.
     #[arg(long, required_unless_present = "file")]
     note: Option<String>,
-    /// Accept an amount that looks like major units, or with --file one that contradicts the
-    /// provider's. Both operators must use it.
+    /// Accept an amount that looks like major units or exceeds the order's and the provider's, or
+    /// with --file any that contradicts the provider's. Both operators must use it.
     #[arg(long, conflicts_with = "not_moved")]
     override_amounts: bool,
 }
@@ -84,7 +84,7 @@ pub(super) fn run<W: Write>(
 ) -> Result<(), Failure> {
     let Some(path) = &args.word.file else {
         let (checked, request) = (args.amount.filter(|_| !args.override_amounts), args.request());
-        checked.map_or(Ok(()), |given| check::units(client, &request, given))?;
+        checked.map_or(Ok(()), |given| check::typed(client, &request, given))?;
         return screen.done(&client.post("/v1/decide", &request)?);
     };
     let invalid = |what: &dyn std::fmt::Display| {

@@ -50,15 +50,11 @@ pub(super) fn table(
     Err(Failure::new(Exit::Failed, text))
 }
 
-/// Rejects a typed amount that is the payment's in major units. It may differ from the provider's
-/// in other ways, because correcting that amount is what the option is for.
-pub(super) fn units(client: &Client, request: &DecideRequest, given: i64) -> Result<(), Failure> {
+/// Rejects a typed amount that looks like a slip. It may differ from the provider's in other ways,
+/// because correcting that amount is what the option is for.
+pub(super) fn typed(client: &Client, request: &DecideRequest, given: i64) -> Result<(), Failure> {
     let known = amounts_of(client, &mut listed(client)?, request)?;
-    let is_slip = [known.requested]
-        .into_iter()
-        .chain(known.reported)
-        .any(|it| known.is_in_major_units(given, it));
-    match known.contradiction(given).filter(|_| is_slip) {
+    match known.contradiction(given).filter(|_| known.is_slip(given)) {
         Some(why) => Err(Failure::new(Exit::Failed, why)),
         None => Ok(()),
     }
@@ -106,9 +102,7 @@ impl Amounts {
         let shown = |minor| format!("{} {}", amount(minor, &self.currency), self.currency);
         let (whose, minor) = match self.reported {
             Some(reported) if reported != given => ("the provider reported", reported),
-            None if self.is_in_major_units(given, self.requested) => {
-                ("the payment is for", self.requested)
-            }
+            None if self.is_slip(given) => ("the payment is for", self.requested),
             _ => return None,
         };
         Some(format!(
@@ -118,6 +112,13 @@ impl Amounts {
             shown(minor),
             shown(given)
         ))
+    }
+
+    /// Whether `given` is a known amount in major units, or exceeds them all. The excess could be
+    /// refunded although nobody paid it.
+    fn is_slip(&self, given: i64) -> bool {
+        let known = || self.reported.into_iter().chain([self.requested]);
+        known().any(|it| self.is_in_major_units(given, it)) || known().all(|it| given > it)
     }
 
     /// Whether `given` is the amount `minor` in major units, rounded up or down.

@@ -73,17 +73,19 @@ fn an_amount_that_contradicts_the_channel_needs_the_override_of_each_operator() 
 
 /// The payment is for 50.00 CNY, and is not among the oldest that a site lists.
 #[test]
-fn without_a_reported_amount_only_major_units_are_rejected() {
+fn without_a_reported_amount_only_major_units_and_an_excess_are_rejected() {
     let site = site();
     let why = rejection(&site, "admin", "M1,young,moved,50");
     assert!(why.contains("0.50 CNY") && why.contains("50.00 CNY"), "{why}");
+    let why = rejection(&site, "admin", "M1,young,moved,500000");
+    assert!(why.contains("5000.00 CNY") && why.contains("is for 50.00 CNY"), "{why}");
     for amount in [5_000, 4_000] {
         send(&site, "admin", &format!("M1,young,moved,{amount}"), &[]).unwrap();
     }
 }
 
 #[test]
-fn an_amount_on_the_command_line_needs_the_override_only_in_major_units() {
+fn an_amount_on_the_command_line_needs_the_override_only_in_major_units_or_in_excess() {
     let site = site();
     let decide = |more: &[&str]| {
         let arguments =
@@ -91,7 +93,7 @@ fn an_amount_on_the_command_line_needs_the_override_only_in_major_units() {
         let Decide { args } = Decide::try_parse_from(arguments).unwrap();
         run(&mut Screen { out: &mut Vec::new(), json: false }, &site.operator(), args).is_ok()
     };
-    assert!(!decide(&["1200"]) && proposed(&site).is_empty());
+    assert!(!decide(&["1200"]) && !decide(&["12000000"]) && proposed(&site).is_empty());
     assert!(decide(&["110000"]) && decide(&["1200", "--override-amounts"]));
     assert_eq!(proposed(&site), ["0"]);
 }
