@@ -148,6 +148,7 @@ impl AdminServer {
             channel_wallets: config.channels.iter().map(|it| (it.id, it.report_name())).collect(),
             checkout_url: config.checkout_url().cloned(),
             checkout_appid: config.checkout.as_ref().and_then(|it| it.wechat_appid.clone()),
+            utc_offset_min: config.books.as_ref().map_or(0, |it| it.utc_offset_min),
             link_key: config.link_key().cloned(),
             kek,
             key_rules: crate::merchants::keys::KeyConfig::new(config),

@@ -52,7 +52,7 @@ pub async fn page(engines: Engines, search: MerchantSearch) -> Result<MerchantPa
         }
     }
     merchants.sort_by(|a, b| a.merchant.id.cmp(&b.merchant.id));
-    Ok(MerchantPage { merchants, total, next })
+    Ok(MerchantPage { merchants, total, next, utc_offset: None })
 }
 
 fn search_batch(engine: &Engine, first: usize, search: &MerchantSearch) -> Vec<MchId> {

@@ -191,14 +191,14 @@ impl<'a> Account<'a> {
         let Some((proposal, author)) = open else { return Ok(None) };
         let (edit, effect, version) = if proposal.removes {
             self.check_removal(proposal.abandons_refunds).await?;
-            (self.edit(REMOVAL), REMOVED, String::new())
+            (self.edit(REMOVAL), REMOVED.to_owned(), String::new())
         } else {
             self.check_replacement(&proposal).await?;
             let moves = [(Slot::Proposed, None), (Slot::Pending, self.get(Slot::Proposed))];
-            (self.edit(&moves), STORED, proposal.version)
+            (self.edit(&moves), self.effect_of(&proposal), proposal.version)
         };
         self.commit(author, Edit { second, ..edit }).await?;
-        Ok(Some(self.respond(effect, version, false)))
+        Ok(Some(self.respond(&effect, version, false)))
     }
 
     /// As with a new merchant, one operator can set up an unused account: its first keys, its
@@ -234,6 +234,22 @@ impl<'a> Account<'a> {
         let is_rejected = self.statuses().any(|it| it.rejected.map(|it| it.0) == id);
         let has_fallback = self.get(Slot::Current).is_some();
         Ok(is_used_here || !(is_rejected && has_fallback) && self.is_in_use().await?)
+    }
+
+    /// What storing a version does, including what it stops.
+    fn effect_of(&self, new: &KeysVersion) -> String {
+        let has_secret = |it: &KeysVersion| it.fingerprints.contains_key("app_secret");
+        if self.statuses().any(|it| it.in_file) {
+            "the new keys are ignored while a keys file has the account".to_owned()
+        } else if self.details(Slot::Current).is_some_and(|it| has_secret(&it)) && !has_secret(new)
+        {
+            format!(
+                "{STORED}; without app_secret, payments inside WeChat stop unless appids.page \
+                 lists the checkout's appid"
+            )
+        } else {
+            STORED.to_owned()
+        }
     }
 
     fn respond(&self, effect: &str, version: String, pending: bool) -> Response {
@@ -296,10 +312,10 @@ pub(crate) async fn put(
     }
     account.check_replacement(&details).await?;
     let slot = if account.needs_approval(&details).await? { Slot::Proposed } else { Slot::Pending };
-    let mut effect = match details.unprovable.join(", ").as_str() {
-        "" => STORED.to_owned(),
-        names => format!("{STORED} (no probe can prove {names})"),
-    };
+    let mut effect = account.effect_of(&details);
+    if !details.unprovable.is_empty() {
+        effect += &format!(" (no probe can prove {})", details.unprovable.join(", "));
+    }
     match open {
         Some(_) if is_own => effect += "; they include your open proposal",
         Some((_, author)) => effect += &format!("; they replace the proposal of {author}"),

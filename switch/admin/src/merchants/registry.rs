@@ -12,7 +12,7 @@ use crate::config::merchants::MerchantSpec;
 use crate::control::{Control, ControlError, PendingReply};
 use crate::engine::IfExists;
 use crate::engine::input::AdminCommand;
-use crate::engine::merchant::Merchant;
+use crate::engine::merchant::{Merchant, offset_text};
 use crate::engine::settings::Owner;
 use crate::engine::text::Note;
 use crate::payments::search_key::tokenize;
@@ -85,11 +85,12 @@ pub(crate) async fn list(State(site): Site, query: Query) -> ApiResult {
     let exact = query.flag("exact")?.unwrap_or(false);
     let after = given("after")?.as_deref().map(mch_id).transpose()?;
     let search = MerchantSearch { text, exact, status, after, limit };
-    let page = wait(site.control.merchants(search.clone())).await?;
-    let Some(text) = pasted_id(&search.text).filter(|_| page.total == 0 && !exact) else {
-        return Ok(json(&page));
-    };
-    Ok(json(&wait(site.control.merchants(MerchantSearch { text, ..search })).await?))
+    let mut page = wait(site.control.merchants(search.clone())).await?;
+    if let Some(text) = pasted_id(&search.text).filter(|_| page.total == 0 && !exact) {
+        page = wait(site.control.merchants(MerchantSearch { text, ..search })).await?;
+    }
+    page.utc_offset = Some(offset_text(site.utc_offset_min));
+    Ok(json(&page))
 }
 
 /// The ID or account in a text such as `商户号：1900 0001`. The digit in `7号店` is neither.

@@ -50,6 +50,8 @@ pub(crate) struct Context {
     pub(crate) key_rules: crate::merchants::keys::KeyConfig,
     pub(crate) checkout_url: Option<crate::config::checkout::CheckoutUrl>,
     pub(crate) checkout_appid: Option<String>,
+    /// The time zone of a merchant that names none.
+    pub(crate) utc_offset_min: i16,
     pub(crate) shop_rates: shops::RateLimiter,
     pub(crate) agreement_rates: agreements::Rates,
     /// Separate, so that staff and a merchant's billing run cannot use up each other's allowance.

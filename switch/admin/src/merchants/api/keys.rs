@@ -75,6 +75,13 @@ pub struct AccountKeys {
     /// The `errcode` with which WeChat rejects the account's AppSecret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub app_secret_errcode: Option<i64>,
+    /// The `appid` at the top of WeChat Pay's keys file, for accounts that name none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_appid: Option<String>,
+    /// The appid that an account without an AppSecret must accept, to be paid inside WeChat. A site
+    /// without `checkout.wechat_appid` assumes `default_appid`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkout_appid: Option<String>,
     /// Why a channel cannot use its keys, or the pending ones.
     pub problems: Vec<String>,
     /// What else needs attention.

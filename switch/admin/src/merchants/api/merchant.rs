@@ -24,6 +24,9 @@ pub struct MerchantPage {
     /// The `after` of the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// The time zone of a merchant that names none, such as `+08:00`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub utc_offset: Option<String>,
 }
 
 /// `GET /v1/merchant`.

@@ -117,6 +117,16 @@ fn a_proof_waits_only_for_other_channels_whose_stored_keys_may_still_work() {
 }
 
 #[test]
+fn keys_that_a_file_overrides_are_not_promised_to_take_over() {
+    let (site, _) = site();
+    report(&site, KeyStatus { in_file: true, works: true, ..KeyStatus::default() });
+    for operator in ["admin", "admin-2"] {
+        let done = put(&site, operator, json!({ "key": OTHER_KEY }))["done"].to_string();
+        assert!(done.contains("are ignored while a keys file"), "{done}");
+    }
+}
+
+#[test]
 fn the_same_request_approves_and_a_discarded_proposal_is_gone() {
     let (site, first) = site();
     prove(&site, &first);

@@ -4,6 +4,7 @@ use super::{Account, snapshot, upkeep};
 use crate::api::{AccountKeys, KeysVersion};
 use crate::auth::session::now_ms;
 use crate::channel::stored::{self, Bundle, Field};
+use crate::channel::wechatpay::{lacks_page_appid, shared_appid};
 use crate::engine::keys::Slot;
 use crate::metrics::ChannelMetrics;
 use crate::metrics::provider::KeyStatus;
@@ -114,6 +115,14 @@ impl Account<'_> {
         all
     }
 
+    fn sign_in_warning(&self, appid: &str) -> Option<String> {
+        let mut adapters = self.channels().filter_map(|it| it.provider.adapter());
+        let lacks = adapters.any(|it| lacks_page_appid(&*it, self.id.as_str(), appid));
+        (lacks && self.site.checkout_url.is_some()).then(|| {
+            format!("payments inside WeChat need an app_secret, or {appid} in appids.page")
+        })
+    }
+
     async fn view(&self) -> Result<AccountKeys, ApiError> {
         let proposed = self.open_proposal().await?.map(|(proposal, _)| proposal);
         let (current, pending) = (self.details(Slot::Current), self.details(Slot::Pending));
@@ -128,8 +137,16 @@ impl Account<'_> {
         let certificates = self.channels().flat_map(|it| it.provider.certificates());
         let own = certificates.filter(|it| it.account == self.id.as_str());
         let mut undecryptable = self.channels().flat_map(|it| it.provider.undecryptable_accounts());
+        let mut adapters = self.channels().filter_map(|it| it.provider.adapter());
+        let default_appid = adapters.find_map(|it| shared_appid(&*it).map(str::to_owned));
+        let checkout_appid =
+            default_appid.clone().map(|it| self.site.checkout_appid.clone().unwrap_or(it));
         let overridden = "a keys file also has this account, and overrides its stored keys";
+        let mut warnings = Vec::from_iter((in_file && is_stored).then(|| overridden.to_owned()));
+        warnings.extend(checkout_appid.as_deref().and_then(|it| self.sign_in_warning(it)));
         Ok(AccountKeys {
+            checkout_appid,
+            default_appid,
             provider: self.kind.to_owned(),
             account: self.id.to_string(),
             state: state.to_owned(),
@@ -146,7 +163,7 @@ impl Account<'_> {
                 .channels()
                 .find_map(|it| it.provider.rejected_secrets().remove(self.id.as_str())),
             problems,
-            warnings: Vec::from_iter((in_file && is_stored).then(|| overridden.to_owned())),
+            warnings,
             current,
             pending,
             proposed,

@@ -35,7 +35,7 @@ pub(super) fn run<W: Write>(
     screen.show(&client.get::<MerchantPage>(&path)?, text)
 }
 
-fn text(MerchantPage { merchants, total, next }: &MerchantPage) -> String {
+fn text(MerchantPage { merchants, total, next, .. }: &MerchantPage) -> String {
     if merchants.is_empty() {
         return if *total == 0 { "no such merchant\n" } else { "no more merchants\n" }.to_owned();
     }
