@@ -137,14 +137,15 @@ impl Monitor {
             let key = (alarm, raised.sentence.clone(), raised.subject.clone());
             let (since_ms, was_logged) = known.remove(&key).unwrap_or_else(|| (now_ms(), false));
             let row = alarm.row();
+            let command = row.command_at(self.listen);
             let fires = was_logged || now_ms() >= since_ms + u64::from(row.for_s) * 1_000;
             if fires && !was_logged {
                 let detail = Some(raised.detail.as_str()).filter(|it| !it.is_empty());
-                tracing::warn!(alert = row.name, detail, first = row.command, "{}", key.1);
+                tracing::warn!(alert = row.name, detail, first = command.as_str(), "{}", key.1);
             }
             state.raised.insert(key.clone(), (since_ms, fires));
             if fires || alarm.is_shown_at_once() {
-                alarms.insert(key, raised.since(since_ms));
+                alarms.insert(key, RaisedAlarm { command, ..raised.since(since_ms) });
             }
         }
         status.alarms = alarms.into_values().collect();

@@ -43,6 +43,13 @@ pub struct Row {
     pub command: &'static str,
 }
 
+impl Row {
+    /// The command for a site whose `admin.listen` is not the default, which the table has.
+    pub fn command_at(&self, listen: std::net::SocketAddr) -> String {
+        self.command.replace("127.0.0.1:7402", &listen.to_string())
+    }
+}
+
 macro_rules! alarms {
     ($($alarm:ident $severity:ident $for_s:literal $condition:literal $sentence:literal
        $command:literal)*) => {

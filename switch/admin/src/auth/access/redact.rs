@@ -123,11 +123,15 @@ fn alarms(all: Vec<RaisedAlarm>) -> Vec<RaisedAlarm> {
 
 /// Rebuilds an alarm from the table and its public labels, so that none of its free text remains.
 /// Where that is impossible, as for a site of another version, the text is the alarm's name.
-fn alarm(RaisedAlarm { name, severity, since_ms, mut labels, .. }: RaisedAlarm) -> RaisedAlarm {
+fn alarm(raised: RaisedAlarm) -> RaisedAlarm {
+    let RaisedAlarm { name, severity, since_ms, mut labels, command, .. } = raised;
     labels.retain(|label, _| PUBLIC_LABELS.contains(&label.as_str()));
     let known = Alarm::ALL.iter().copied().find(|it| it.row().name == name);
     let text = known.and_then(|it| alarm_text(it, &labels)).unwrap_or_else(|| name.clone());
-    let command = known.map_or("", |it| it.row().command).to_owned();
+    let listen = command.split(' ').find_map(|it| it.strip_suffix("/metrics")?.parse().ok());
+    let command = known.map(Alarm::row).map_or_else(String::new, |row| {
+        listen.map_or_else(|| row.command.to_owned(), |listen| row.command_at(listen))
+    });
     RaisedAlarm { name, severity, text, since_ms, command, labels, detail: String::new() }
 }
 
@@ -144,6 +148,14 @@ mod tests {
         LoadStatus, MerchantLoad,
     };
     use crate::cluster::alarms::ActiveAlarm;
+
+    #[test]
+    fn a_command_keeps_the_sites_address() {
+        let command = Alarm::NoPayments.row().command_at(([127, 0, 0, 1], 7_412).into());
+        let raised = ActiveAlarm::new(Alarm::NoPayments, &[], String::new()).since(0);
+        let shown = alarm(RaisedAlarm { command, ..raised }).command;
+        assert!(shown.starts_with("curl -sS 127.0.0.1:7412/metrics "), "{shown}");
+    }
 
     #[test]
     fn no_text_of_this_site_or_another_names_a_merchant() {
