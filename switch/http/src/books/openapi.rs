@@ -278,6 +278,7 @@ fn statement() -> Value {
         required("from", text(), "The month's first day."),
         required("to", text(), "The month's last day, or yesterday if that is earlier."),
         required("complete", flag(), "False if a day is incomplete, or a site did not respond."),
+        optional("partial", flag(), "True if a site did not respond, so that bills may seem to be missing. Ask again later."),
         required("incomplete_days", list(day), "The days whose bill is missing or not final, so that their sums may change."),
         required("currencies", list(reference("StatementCurrency")), "The currencies that have rows."),
     ])

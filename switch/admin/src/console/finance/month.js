@@ -3,12 +3,12 @@
 import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
 import { Failure, file, watch } from "./api.js";
-import { missing_site, reconciliation_heading } from "./bills.js";
+import { reconciliation_heading } from "./bills.js";
 import { count, day_text, money } from "./format.js";
 import { IS_CHINESE, t } from "./language.js";
 import { Download, aside, card, empty, field, filter_form, loaded, notice, table, written } from "./parts.js";
 import { Reconciler, bill_day } from "./reconcile.js";
-import { booked_card, by_currency, gap_card, sum_table } from "./statement.js";
+import { booked_card, by_currency, gap_card, known_gaps, not_final, sum_table } from "./statement.js";
 
 /** @import { Statement, Sums } from "./statement.js" */
 /**
@@ -51,10 +51,9 @@ const unbilled = month => card(t("Channels without bills"), html`<p class="soft"
 ], month.unbilled.slice(0, ROWS_MAX))}${cut(month.unbilled)}`);
 
 /** @param {Month} month @param {Reconciler} reconciler */
-const shown = (month, reconciler) => html`${month.silent_sites.map(site => missing_site(site))}
-  ${month.complete ? notice("good", t("Every bill up to {day} is reconciled or accepted.", { day: day_text(month.to) }))
-    : notice("wait", html`<span>${t("These sums are incomplete, so they cannot be exported yet.")}${aside(month.books_error)}</span>`)}
-  ${gap_card(month.gaps, reconciler)}
+const shown = (month, reconciler) => html`${month.complete ? notice("good", t("Every bill up to {day} is reconciled or accepted.", { day: day_text(month.to) }))
+    : not_final(month, t("These sums are not final, so they cannot be exported yet."))}
+  ${gap_card(known_gaps(month), reconciler)}
   ${by_currency(month).map(part => card(t("Bills of {from} to {to}", { from: day_text(month.from), to: day_text(month.to) }),
     part.rows.length ? billed(part) : empty(t("No reconciled bill of these days has a transaction"), nothing)))}
   ${booked_card(month)}${month.unbilled.length ? unbilled(month) : nothing}

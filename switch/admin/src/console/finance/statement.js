@@ -74,6 +74,25 @@ export const booked_card = ({ currency, from_books = [] }) => (!from_books.lengt
     { name: t("Net of refunds"), cell: row => decimal(row.paid - row.refunded, currency), kind: "n strong" },
   ], from_books.slice(0, GAPS_MAX))}${aside(from_books.length > GAPS_MAX && t("{more} more are not shown.", { more: from_books.length - GAPS_MAX }))}`));
 
+/** Why a statement is not final, by its gaps' `why`. @type {Record<string, string>} */
+const CAUSES = {
+  missing: t("The totals leave out days without a bill."),
+  differs: t("Some bills have differences that nobody has accepted. The totals follow the bills."),
+  unfinished: t("Some days must be reconciled again."),
+};
+
+/** A site that does not respond may have the bills that seem to be missing. @param {Pick<Statement, "gaps" | "silent_sites">} statement */
+export const known_gaps = ({ gaps, silent_sites }) => gaps.filter(({ why }) => why !== "missing" || !silent_sites.length);
+
+/** Each cause of an incomplete statement, once. @param {Pick<Statement, "gaps" | "silent_sites" | "books_error">} statement @param {string} effect */
+export function not_final(statement, effect) {
+  const { silent_sites, books_error } = statement, gaps = known_gaps(statement);
+  const causes = Object.keys(CAUSES).filter(why => gaps.some(gap => gap.why === why)).map(why => CAUSES[why]);
+  if (books_error) causes.push(t("The books could not be read."));
+  return html`${silent_sites.map(site => missing_site(site))}
+    ${causes.length ? notice("wait", html`<span>${effect} ${causes.join(" ")}${aside(books_error)}</span>`) : nothing}`;
+}
+
 /** @param {Statement["gaps"]} gaps @param {Reconciler} reconciler */
 export const gap_card = (gaps, reconciler) => (!gaps.length ? nothing : card(t("Missing or unresolved days"), html`${table([
   { name: t("Day"), cell: day_link, kind: "whole" },
@@ -83,13 +102,11 @@ export const gap_card = (gaps, reconciler) => (!gaps.length ? nothing : card(t("
 html`${gaps.some(gap => gap.accepted) ? books_button() : nothing}${reconciler.button(t("Reconcile these days"), gaps)}`));
 
 /** @param {Statement} statement @param {Reconciler} reconciler */
-const shown = (statement, reconciler) => html`${statement.silent_sites.map(site => missing_site(site))}
-  ${statement.complete ? nothing : notice("wait",
-    html`<span>${t("This statement is not final. Its totals leave out days without a bill.")}${aside(statement.books_error)}</span>`)}
+const shown = (statement, reconciler) => html`${not_final(statement, t("This statement is not final."))}
   ${statement.total.discounts == null ? notice("wait", html`<span>${t("Discounts shown as – are not deducted. Reconcile those days again.")}</span>`) : nothing}
   ${by_currency(statement).map(part => card(t("{mch}, {from} to {to}", { mch: merchant_label(statement.mch), from: day_text(statement.from), to: day_text(statement.to) }),
-    part.rows.length ? sum_table(part, part.rows, t("Day"), day_link) : empty(t("No reconciled bill of these days includes this merchant"), nothing)))}
-  ${booked_card(statement)}${gap_card(statement.gaps, reconciler)}
+    part.rows.length ? sum_table(part, part.rows, t("Day"), day_link) : statement.silent_sites.length ? nothing : empty(t("No reconciled bill of these days includes this merchant"), nothing)))}
+  ${booked_card(statement)}${gap_card(known_gaps(statement), reconciler)}
   <small>${t("Days are those of the providers' bills. Net of fees is gross less refunds, the merchant's discounts and fees. Shares are not deducted.")}
     ${t("Channels without bills are not included.")}</small>`;
 

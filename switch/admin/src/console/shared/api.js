@@ -203,9 +203,12 @@ export async function each_record(path, parameters, take) {
   }
 }
 
+/** Whether a response lacks the part of a site that did not respond. @param {any} value */
+const is_partial = value => value?.silent?.length || value?.silent_sites?.length;
+
 /**
  * Loads something for a view, and again after each pause while somebody looks. A failure keeps the
- * last value, and one that may pass is tried again.
+ * last value, and one that may pass is tried again, as is a partial response.
  * @template T
  * @param {AbortSignal} signal Ends it.
  * @param {() => Promise<T>} load
@@ -227,7 +230,7 @@ export function watch(signal, load, pause_ms = () => 0) {
     Object.assign(watched, got);
     redraw();
     const may_pass = got.failure && ([0, 429, 502, 503].includes(got.failure.status) || ["no_answer", "not_booked"].includes(got.failure.code));
-    const pause = may_pass ? RETRY_MS : watched.value === undefined ? 0 : pause_ms(watched.value);
+    const pause = may_pass || is_partial(got.value) ? RETRY_MS : watched.value === undefined ? 0 : pause_ms(watched.value);
     if (pause) later(Math.max(pause, Math.min(ANSWER_MAX_MS, BUSY_ONE_IN * (performance.now() - began))));
   }
   /** @type {Watched<T>} */

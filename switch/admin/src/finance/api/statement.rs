@@ -50,6 +50,9 @@ pub struct MonthlyStatement {
     pub to: String,
     /// Whether it has no incomplete days, and every site has responded.
     pub complete: bool,
+    /// Whether a site did not respond, so that bills may seem to be missing. Ask again later.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
     /// The bills that are missing or not final. Missing ones are not in the sums.
     pub incomplete_days: Vec<ProviderDay>,
     /// One entry for each currency that has rows.

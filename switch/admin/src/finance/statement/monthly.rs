@@ -92,6 +92,7 @@ pub(super) fn assemble(
         from,
         to: query.to.to_string(),
         complete: all_responded && incomplete.is_empty(),
+        partial: !all_responded,
         incomplete_days: incomplete.into_iter().collect(),
         currencies: currencies.into_iter().map(part).collect(),
     }

@@ -188,7 +188,8 @@ fn a_merchants_own_statement_joins_holders_and_keeps_currencies_apart() {
         bill("csv", "bankUSD", Some(7)),
     ]);
     assert!(monthly::assemble(&query, &bills, true).complete);
-    assert!(!monthly::assemble(&query, &bills, false).complete);
+    let during_outage = monthly::assemble(&query, &bills, false);
+    assert!(during_outage.partial && !during_outage.complete);
     bills.extend([bill("wechatpay", "190", None), bill("wechatpay", "191", None)]);
     let part = |currency, provider: &str, paid: i64, fees: i64| {
         let total = serde_json::json!({

@@ -15,6 +15,8 @@ const RESPONSE_MAX_MS = 60_000;
 /** How often a read is sent while the server is busy, or a receipt is not ready. */
 const TRIES_MAX = 6;
 const RETRY_MS = 1000;
+/** The pause before a screen loads again during an outage. */
+const RECOVER_MS = 5000;
 
 /** Why something was not done. */
 export class Failure extends Error {
@@ -122,20 +124,32 @@ export const payment_path = out_trade_no => `/payments/${encodeURIComponent(out_
 export const new_id = () => `portal-${Array.from(crypto.getRandomValues(new Uint8Array(10)), it => it.toString(16).padStart(2, "0")).join("")}`;
 
 /**
- * Loads something for a screen, and again only on request. A failure keeps the last value.
+ * Loads something for a screen, and again on request or during an outage. A failure keeps the last value.
  * @template T
  * @param {AbortSignal} signal Fires when the screen is left. @param {(last?: T) => Promise<T>} load @returns {Watched<T>}
  */
 export function watch(signal, load) {
   let newest = 0;
-  async function reload() {
-    const turn = ++newest;
+  function reload() {
     Object.assign(watched, { is_busy: true, failure: undefined });
     redraw();
-    const result = await load(watched.value).then(value => ({ value }), error => ({ failure: Failure.of(error) }));
+    run();
+  }
+  /** The failure stays on the screen meanwhile. @param {number} turn */
+  function recover(turn) {
+    if (signal.aborted || turn !== newest) return;
+    if (document.hidden) setTimeout(recover, RETRY_MS, turn);
+    else run();
+  }
+  async function run() {
+    const turn = ++newest;
+    /** @type {{ value?: any, failure?: Failure }} */
+    const result = await load(watched.value).then(value => ({ value, failure: undefined }), error => ({ failure: Failure.of(error) }));
     if (signal.aborted || turn !== newest) return;
     Object.assign(watched, result, { is_busy: false });
     redraw();
+    // A report that timed out would only keep the server busy.
+    if (result.value?.partial || [0, 429, 502, 503].includes(result.failure?.status ?? 200)) setTimeout(recover, RECOVER_MS, turn);
   }
   /** @type {Watched<T>} */
   const watched = { is_busy: true, reload };

@@ -16,11 +16,12 @@ import { wallet_name } from "./words.js";
  * @typedef {{ payments: number, paid: number, refunds: number, refunded: number, discounts: number | null, fees: number, net: number }} Sums
  * @typedef {{ day: string, provider: string }} Bill
  * @typedef {{ currency: string, total: Sums, rows: (Sums & Bill)[] }} Part
- * @typedef {{ from: string, to: string, complete: boolean, incomplete_days: Bill[], currencies: Part[] }} Statement
+ * @typedef {{ from: string, to: string, complete: boolean, partial?: boolean, incomplete_days: Bill[], currencies: Part[] }} Statement
  */
 
-/** @param {Bill[]} bills */
-function incomplete(bills) {
+/** @param {Statement} statement */
+function incomplete({ partial, incomplete_days: bills }) {
+  if (partial) return notice("wait", t("Part of the service is not responding, so this statement may be incomplete. It will update by itself."));
   const listed = (/** @type {Bill[]} */ own) =>
     (own.length > 5 ? count(own.length, "day") : own.map(it => short_day(it.day)).join(", "));
   return notice("wait", html`<span>${t("These bills are missing or not final, so the statement may change:")}
@@ -52,8 +53,8 @@ export function open({ query, signal }) {
   /** @type {Watched<Statement>} */
   const watched = watch(signal, () => get("/statement", { month }, signal));
   const none = html`<div class="card">${empty(t("No bills for {month} yet", { month: month_text(month) }), t("Wallets issue each day's bill on the next day. Until then, see Totals."))}</div>`;
-  const content = (/** @type {Statement} */ statement) => html`${statement.complete ? nothing : incomplete(statement.incomplete_days)}
-    ${statement.currencies.length ? statement.currencies.map(it => part_view(it, statement)) : none}
+  const content = (/** @type {Statement} */ statement) => html`${statement.complete ? nothing : incomplete(statement)}
+    ${statement.currencies.length ? statement.currencies.map(it => part_view(it, statement)) : statement.partial ? nothing : none}
     <small>${t("The statement follows the wallets' bills. Payments without a bill, such as some card payments, are not in it.")}</small>`;
   const view = () => html`${report_heading("statement")}<div class="stack narrow">
     <div class="heading bottom">${month_picker("statement", month)}${watched.value?.currencies.length && !IS_WECHAT ? print_button() : nothing}</div>${loaded(watched, content)}</div>`;
