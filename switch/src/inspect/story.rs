@@ -71,6 +71,8 @@ impl Payment {
             executes_by_ms: order.executes_by_ms,
             lacks_acceptance: order.lacks_acceptance,
             moved: order.attempts.last().map_or(0, |attempt| narrator.charged(attempt)),
+            payer_amount: order.payer_amount,
+            cancelled: order.is_cancelled,
             authorised: narrator.is_authorised(),
             sharing: order.flags.has(PayFlags::SHARING),
             link_id: link.map(|(id, _)| id.to_owned()),

@@ -27,7 +27,7 @@ const form = values => html`${field(t("Name that payers see"), "name", { require
 /** @param {Query} values */
 async function summary(values) {
   const { merchant: id, name } = values;
-  if (!/^[\w-]+$/.test(id)) throw new Failure("input", t("A merchant ID has only Latin letters, digits, hyphens and underscores")).at("merchant");
+  if (!/^[\w-]+$/.test(id)) throw new Failure("input", t("You choose this ID; it is not the provider's. It has only Latin letters, digits, hyphens and underscores")).at("merchant");
   const effects = await Promise.all(with_sets(WALLETS).filter(set => values[set]).map(service => load_effects({ mch: id, service, account: values[service] })));
   const by_set = new Map(effects.flatMap(all => all.filter((it, at) => !at || !values[it.service])).map(it => [it.service, describe_effect(it, values)]));
   return html`${rich("“{name}” will be created as {id}. The ID cannot be changed later.", { id, name: written(name) })}

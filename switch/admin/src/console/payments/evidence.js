@@ -12,7 +12,7 @@ export function why_waiting({ cause, why, channel_down }) {
   const text = by_code(`doubt.${cause}`);
   // This cause comes with advice that depends on the provider.
   if (!text || cause === "NEEDS_ACTION") return translated(text, sentence(why));
-  return channel_down ? text + by_code("doubt.channel_down") : text;
+  return text + (channel_down ? by_code("doubt.channel_down") : why.includes("is checking") ? by_code("doubt.checking") : "");
 }
 
 /** MANUAL does not stop the retries of a refund or share. @param {InDoubt} item */

@@ -14,7 +14,7 @@ import { record_returned } from "./returned.js";
 import { led_to } from "./search.js";
 import { timeline } from "./timeline.js";
 import { delivery_table, resend_button, retry_button } from "./webhook.js";
-import { FOLLOW_UPS, METHODS, ORIGINS, REASONS, SCENES, follow_up_id, is_sharing, word } from "./words.js";
+import { FOLLOW_UPS, METHODS, ORIGINS, REASONS, SCENES, follow_up_id, is_sharing, record_state, word } from "./words.js";
 
 /**
  * @typedef {{ stan: string, rrn: string, transmission_time: string }} CardIds
@@ -30,7 +30,8 @@ import { FOLLOW_UPS, METHODS, ORIGINS, REASONS, SCENES, follow_up_id, is_sharing
  *   beginning_gone: boolean, excerpt: boolean, texts?: { kind: string, of: string, text: string }[],
  *   records: { at_ms: number, text: string, sentence: string }[], answers?: { at_ms: number, channel: string, text: string }[],
  *   attempts: Attempt[], refunds: Refund[], events: Event[], waits: import("./decide.js").InDoubt[],
- *   executes_by_ms?: number, lacks_acceptance?: boolean, authorised?: boolean, sharing?: boolean, link_id?: string, silent: { site: number }[] }} Story
+ *   executes_by_ms?: number, lacks_acceptance?: boolean, payer_amount?: number, cancelled?: boolean,
+ *   authorised?: boolean, sharing?: boolean, link_id?: string, silent: { site: number }[] }} Story
  */
 
 /** Whether more is about to happen. A settled story is not asked for again: the site reads its log for it. @param {Story} story */
@@ -125,12 +126,28 @@ const event_item = ({ mch_id: mch, out_trade_no }, { event_id, out_refund_no: id
     : resend_button({ mch, out_trade_no, out_refund_no: id, allow_new_id: !event_id }, after)}</div></div>
   ${facts([[t("Next retry"), next_retry_ms && time(next_retry_ms)]])}${delivery_table(attempts)}</li>`;
 
-/** The payment's state in words. @param {Story} story @param {string} code */
-function summary({ sentence, amount, moved, refunded, reserved, currency, attempts, refunds }, code) {
-  const part = (/** @type {string} */ code, /** @type {number} */ minor) =>
-    by_code(`payment.${code}`, { amount: money(minor, currency), channel: attempts.at(-1)?.channel_name });
-  const owed = refunds.filter(it => it.kind === "ORPHAN" && it.state !== "SUCCESS").map(it => part("orphan", it.amount));
-  return [part(code, moved || amount), refunded && part("refunded", refunded), reserved && part("reserved", reserved), ...owed].filter(Boolean).join("") || sentence;
+/** Which sentence describes the payment's state. @param {Story} story */
+function state_code({ state, authorised, executes_by_ms, cancelled, lacks_acceptance, method, reason, attempts }) {
+  if (state === "PROCESSING" && executes_by_ms) return cancelled ? "cancelled" : lacks_acceptance ? "unaccepted" : "delayed";
+  // A card payment that was reversed has the reason of one that was never sent.
+  if (state === "FAILED" && method === "CARD" && reason === "NOT_SENT" && attempts.at(-1)?.sentence.includes("reversed")) return "reversed";
+  return authorised ? "AUTHORISED" : state;
+}
+
+/** The site's sentences about the payment, which `Narrator::payment` writes in English. @param {Story} story */
+function summary(story) {
+  const { state, reason, amount, moved, payer_amount = moved, refunded, reserved, currency, attempts, refunds, waits } = story;
+  const part = (/** @type {string} */ code, minor = amount, outcome = word(reason, REASONS)) => by_code(`payment.${code}`,
+    { amount: money(minor, currency), channel: attempts.at(-1)?.channel_name, outcome, reason: outcome && by_code("record.reason", { reason: outcome }) });
+  const steps = (/** @type {string} */ kind) => refunds.filter(it => it.kind === kind), is_paid = state === "PAID";
+  const step = (/** @type {Refund} */ it) => part(it.kind, it.amount, record_state(it)[0]);
+  const first = part(state_code(story), is_paid ? payer_amount : amount);
+  if (!first) return story.sentence;
+  const paid = [payer_amount !== moved && part("discount", moved), steps("CAPTURE").length ? part("authorisation") : moved !== amount && part("requested"), part(reason)];
+  const is_void = ["FAILED", "CLOSED"].includes(state) && steps("ORPHAN").every(it => it.state === "SUCCESS");
+  return [first, ...(is_paid ? paid : waits.filter(it => !it.kind && state === "PROCESSING").map(it => by_code(`doubt.${it.cause}`))),
+    ...steps("CAPTURE").filter(it => it.state !== "SUCCESS").map(step), refunded && part("refunded", refunded), reserved && part("reserved", reserved),
+    ...steps("ORPHAN").map(step), is_void && part("void")].filter(Boolean).join("");
 }
 
 /** @param {Story} story @param {() => void} after */
@@ -142,7 +159,7 @@ function told(story, after) {
       ${action_buttons(story, after)}
       ${may_support() && refundable(story) > 0 ? html`<button @click=${() => start_refund(story, after)}>${t("Refund")}</button>` : nothing}
       ${may_change() && refundable(story) > 0 ? html`<button @click=${() => record_returned(story, after)}>${t("Record an external refund")}</button>` : nothing}`)}
-    <p class="lead">${summary(story, story.lacks_acceptance ? "unaccepted" : code)}</p>${silent}
+    <p class="lead">${summary(story)}</p>${silent}
     ${story.waits.filter(wait => wait.state === "MANUAL").map(wait => notice("wait",
       html`<span>${t("Two operators must decide.")} ${why_waiting(wait)} <b>${payout_warning(wait)}</b></span>
         <a href=${address("decide", { mch, out_trade_no })}>${t("Go to the decision")}</a>`))}

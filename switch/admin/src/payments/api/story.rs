@@ -28,6 +28,12 @@ pub struct Story {
     pub lacks_acceptance: bool,
     /// What its last attempt charged, minor units.
     pub moved: i64,
+    /// What the payer paid after discounts, minor units, if the provider has reported it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payer_amount: Option<i64>,
+    /// Whether a cancellation has begun.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancelled: bool,
     /// Whether its amount is reserved and waits for a capture.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub authorised: bool,

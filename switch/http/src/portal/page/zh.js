@@ -271,7 +271,7 @@ export const TEXTS = {
   "Tick this box to continue.": "请勾选此项后继续。",
   "Enter a whole address, beginning with https://": "请填写以 https:// 开头的完整地址",
   "This is incomplete or not valid.": "填写不完整或格式有误。",
-  "What will happen": "请确认",
+  "What will happen": "操作将产生以下结果",
   "Cancel": "取消",
   "Review": "下一步",
   "Close": "关闭",
