@@ -1220,7 +1220,7 @@ export const CODES = {
   "done": "操作成功。",
   "done.warning": "操作已执行，请留意以下提示。",
   "english_only": "运维手册目前只有英文版。",
-  "decision.preview": "两位管理员都选择“{choice}”后判定生效，且不可撤销。",
+  "decision.preview": "两位管理员都选择后，{id}（{amount}）将判定为“{choice}”，且不可撤销。",
   "decision.proposed": "已提交，尚未生效，等待另一位管理员复核。",
   "site.drain": "站点 {site} 将把主分片移交给其他站点。",
   "site.needed": "其他站点无法在缺少站点 {site} 时提交数据。此时停止该站点，所有支付都将中断。",
