@@ -124,6 +124,19 @@ mod tests {
     }
 
     #[test]
+    fn both_languages_have_the_same_placeholders_here_and_on_the_stores_page() {
+        for source in [include_str!("page/texts.js"), include_str!("store/texts.js")] {
+            let table = source.split_once("const TEXTS = {").unwrap().1.split_once("\n};").unwrap();
+            let texts = Vec::from_iter(table.0.split('"').skip(1).step_by(2));
+            let marks = |text: &str| ["%", "{}", "|"].map(|mark| text.matches(mark).count());
+            assert!(texts.len() > 2);
+            for pair in texts.chunks(2) {
+                assert_eq!(marks(pair[0]), marks(pair[1]), "{pair:?}");
+            }
+        }
+    }
+
+    #[test]
     fn the_page_has_the_table_of_wallets() {
         assert!(STYLE.contains("\n.unionpay{ --tone: #d3202f}\n"));
         assert!(SCRIPT.contains(r#""wechatpay":{"app":["WeChat","微信"],"#));
