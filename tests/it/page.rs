@@ -11,6 +11,7 @@ mod outages;
 mod own_keys;
 mod portal;
 mod support;
+mod words;
 mod work;
 
 use crate::browser::Browser;

@@ -9,7 +9,7 @@ use tests::{Caller, Deployment, Provider, done, wait_until};
 
 use crate::browser::Browser;
 
-fn console(deployment: &Deployment) -> Browser {
+pub(super) fn console(deployment: &Deployment) -> Browser {
     let mut page = Browser::open(tests::browser(), &deployment.file(""), "about:blank");
     page.log_in(&deployment.login_link("admin"));
     page
@@ -73,6 +73,8 @@ fn the_headline_names_the_payments_of_an_unreachable_wallet() {
             == "CHANNEL_UNAVAILABLE"
     });
     page.shows("h1", "Some payments have no channel: WeChat Pay (QR code).");
+    page.click("中文");
+    page.shows(".verdict", "渠道 wechat-order 在站点 ");
 }
 
 #[test]
@@ -110,4 +112,11 @@ fn an_upload_is_recorded_and_waits_for_the_site_that_reconciles() {
     cluster.kill(2);
     upload(&mut page);
     page.shows("dialog", "ite 2 may have the earlier bills of bankCNY");
+
+    page.visit(&format!("statement?mch=M000001&from={day}&to={day}"));
+    page.shows("main", "Results of site 2 are missing");
+    let shown = page.text("main");
+    assert!(!shown.contains("without a bill") && !shown.contains("Bill missing"), "{shown}");
+    cluster.bring_up(2);
+    wait_until("the page recovers by itself", || !page.text("main").contains("site 2 are missing"));
 }

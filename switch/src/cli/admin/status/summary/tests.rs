@@ -62,6 +62,7 @@ fn the_verdict_comes_first() {
             "Some payments have no channel: a (B).",
         ),
         (|it| raise(it, "SiteAway"), "Payments are operational, but check the alarms."),
+        (|it| it.drained = vec![2], "Payments are operational, but site 2 is drained."),
     ];
     for &(change, verdict) in cases {
         assert_eq!(changed(change).lines().next(), Some(verdict));
