@@ -321,6 +321,8 @@ fn a_day_of_another_site_is_accepted(desk: &mut Desk) {
     let reconcile = |desk: &Desk| text(&desk.cluster.deployment.configured(2, "reconcile", &args));
     let report = reconcile(desk);
     assert!(report.contains("only_there"), "{report}");
+    desk.visit("month?month=2026-12");
+    desk.page.shows("main", "Some bills have differences that nobody has accepted.");
     desk.visit("bills");
     desk.page.shows("tbody", &format!("Alipay {SELLER} Differs"));
     desk.page.click("17 Dec 2026");

@@ -62,6 +62,7 @@ fn an_owner_goes_from_the_platform_to_a_refund_a_receipt_and_a_new_code() {
     a_colleagues_refund_stops_this_one(&mut shop);
     a_site_without_scenes_keeps_the_other_breakdowns(&mut shop);
     reads_take_turns_and_outlast_overload(&mut shop);
+    a_statement_outlasts_an_outage(&mut shop);
     a_rejected_copy_does_not_deny_the_refund(&mut shop);
     an_ended_session_leads_back_to_the_platform(&mut shop);
     a_clerk_and_a_link_are_offered_only_their_rights(&mut shop);
@@ -375,6 +376,21 @@ fn reads_take_turns_and_outlast_overload(shop: &mut Shop) {
     shop.page.shows("[aria-label='Received today']", "After refunds ¥1,244.80");
     shop.page.shows("[aria-label='By store']", "望京店");
     assert_eq!(shop.page.value("[most_reads, 'intercept' in window]"), json!([1, false]));
+}
+
+fn a_statement_outlasts_an_outage(shop: &mut Shop) {
+    shop.page.value("window.intercept = () => Promise.reject(new TypeError())");
+    shop.page.visit("statement");
+    shop.page.shows("main", "No connection.");
+    shop.page.value(
+        "window.intercept = async (...all) =>
+            Response.json({ ...await (await real(...all)).json(), complete: false, partial: true })",
+    );
+    shop.page.shows("main", "Part of the service is not responding");
+    assert!(!shop.page.text("main").to_lowercase().contains("no connection"));
+    shop.page.value("delete window.intercept");
+    shop.page.shows("main", "No bills for ");
+    shop.page.visit("");
 }
 
 fn a_rejected_copy_does_not_deny_the_refund(shop: &mut Shop) {
