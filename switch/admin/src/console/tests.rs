@@ -5,7 +5,9 @@ use crate::engine::RejectKind;
 use crate::metrics::alarms::Alarm;
 use std::fs;
 use std::path::Path;
-use switch_http::assets::testing::{calls, check_styles, check_translations, dictionary, literal, placeholders};
+use switch_http::assets::testing::{
+    calls, check_styles, check_translations, dictionary, literal, placeholders,
+};
 
 /// The error codes that follow an HTTP status in the Rust files below `folder`.
 fn error_codes(folder: &Path) -> Vec<String> {

@@ -32,7 +32,7 @@ function translation(story, fields, all) {
     channel: story.attempts.find(({ ordinal }) => ordinal === subject.attempt)?.channel_name,
     amount: subject.for === "FINISH" ? "" : money(subject.moved || subject.amount || story.amount, story.currency),
     what: ORIGINS[subject.origin] ?? FOLLOW_UPS[subject.for],
-    ordinal: fields.ordinal,
+    ordinal: fields.attempt,
     id: subject.out_refund_no && subject.for !== "FINISH" && subject.for !== "CAPTURE" ? by_code("record.id", { id: subject.out_refund_no }) : "",
     who: [fields.operator, fields.second].filter(Boolean).join(t(" and ")),
     reason: reason && by_code("record.reason", { reason }),
