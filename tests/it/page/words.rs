@@ -34,8 +34,6 @@ fn an_outage_is_one_alarm_and_a_drain_is_named() {
     page.shows("h1", "ChannelDown code (since ");
     page.shows("h1", "Also at channel order.");
     assert_eq!(page.value("document.querySelectorAll('.troubles li').length"), 1);
-    page.visit("runbook");
-    page.shows("main", &format!("curl -sS {}/metrics", deployment.admin_address(1)));
 }
 
 #[test]

@@ -4,17 +4,13 @@ import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
 import { file, watch } from "./api.js";
 import { IS_CHINESE, by_code, t } from "./language.js";
-import { answer } from "./live.js";
 import { loaded, notice, table } from "./parts.js";
-
-/** The runbook's commands have the default address. @param {string} command */
-const at_this_site = command => command.replaceAll("127.0.0.1:7402", answer?.own.listen ?? "127.0.0.1:7402");
 
 /** Code, bold text and links. Another page of the manual is named, as the console lacks it. @param {string} text @returns {unknown[]} */
 function inline(text) {
   return text.split(/(`[^`]+`|\*\*.+?\*\*|\[[^[\]]+\]\([^)]+\))/).map((part, at) => {
     if (at % 2 === 0) return part;
-    if (part.startsWith("`")) return html`<code>${at_this_site(part.slice(1, -1))}</code>`;
+    if (part.startsWith("`")) return html`<code>${part.slice(1, -1)}</code>`;
     if (part.startsWith("*")) return html`<b>${inline(part.slice(2, -2))}</b>`;
     const [words, target] = part.slice(1, -1).split("](");
     return target.startsWith("#") ? html`<a href=${address("runbook", { at: target.slice(1) })}>${inline(words)}</a>`
@@ -25,7 +21,7 @@ function inline(text) {
 /** @param {string} text A heading, a table, a list, a piece of code or a paragraph. */
 function block(text) {
   const lines = text.trimEnd().split("\n");
-  if (text.startsWith("```")) return html`<pre>${at_this_site(lines.slice(1, -1).join("\n"))}</pre>`;
+  if (text.startsWith("```")) return html`<pre>${lines.slice(1, -1).join("\n")}</pre>`;
   if (text.startsWith("|")) {
     const [head, , ...rows] = lines.map(line => line.split(/(?<!\\)\|/).slice(1, -1).map(cell => cell.trim().replaceAll("\\|", "|")));
     return table(head.map((name, at) => ({ name, cell: (/** @type {string[]} */ row) => inline(row[at] ?? "") })), rows);
@@ -43,7 +39,7 @@ function block(text) {
 export function open({ query: { at }, signal }) {
   const runbook = watch(signal, async () => {
     const text = await (await file("/assets/runbook.md", {})).text();
-    return text.match(/^```[^]*?^```|(?:^\|.*\n)+|(?:^- .*\n)+|(?:^\d+\. .*\n)+|^.+/gm) ?? [];
+    return (text.match(/^```[^]*?^```|(?:^\|.*\n)+|(?:^- .*\n)+|(?:^\d+\. .*\n)+|^.+/gm) ?? []).map(block);
   });
   let is_shown = false;
   const drawn = () => {
@@ -54,5 +50,5 @@ export function open({ query: { at }, signal }) {
     section?.classList.add("wanted");
     section?.scrollIntoView();
   };
-  return { title: t("Runbook"), view: () => loaded(runbook, blocks => html`${IS_CHINESE ? notice("info", by_code("english_only")) : nothing}<article class="card prose" lang="en">${blocks.map(block)}</article>`), drawn };
+  return { title: t("Runbook"), view: () => loaded(runbook, blocks => html`${IS_CHINESE ? notice("info", by_code("english_only")) : nothing}<article class="card prose" lang="en">${blocks}</article>`), drawn };
 }
