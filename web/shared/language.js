@@ -1,15 +1,17 @@
 // The page's language. English texts are the keys of the Chinese ones.
 
+import { browser_storage, reload } from "./browser.js";
+
 const KEPT = "payswitch.language";
 
 /** Fixed until the page reloads, so modules may translate their tables as they load. */
-export const IS_CHINESE = /^zh\b/i.test(localStorage.getItem(KEPT) ?? navigator.language);
+export const IS_CHINESE = /^zh\b/i.test(browser_storage.get(KEPT) ?? navigator.language);
 const chinese = IS_CHINESE ? await import("./zh.js") : undefined;
 document.documentElement.lang = IS_CHINESE ? "zh-CN" : "en";
 
 export function switch_language() {
-  localStorage.setItem(KEPT, IS_CHINESE ? "en" : "zh");
-  location.reload();
+  browser_storage.set(KEPT, IS_CHINESE ? "en" : "zh");
+  reload();
 }
 
 /** @param {string} text @param {Record<string, unknown>} values */

@@ -3,6 +3,7 @@
 import { html, nothing, render } from "./lit-html.js";
 import { values_of } from "./address.js";
 import { Failure } from "./api.js";
+import { copy } from "./browser.js";
 import { is_currency } from "./format.js";
 import { t } from "./language.js";
 
@@ -36,6 +37,17 @@ export const card = (title, content, actions = nothing) =>
 /** @param {unknown[]} entries List items. */
 export const items = entries => html`<ul class="items">${entries}</ul>`;
 export const print_button = () => html`<button class="main" @click=${() => print()}>${t("Print")}</button>`;
+
+/** @param {string} label @param {string} text What it copies. @param {string} [name] For screen readers. */
+export function copy_button(label, text, name = label) {
+  // The button changes its own text, because a redraw does not reach a dialog's outcome.
+  const click = async (/** @type {Event} */ event) => {
+    const button = /** @type {HTMLElement} */ (event.currentTarget);
+    button.textContent = await copy(text, button) ? t("Copied") : t("Could not copy");
+    setTimeout(() => (button.textContent = label), 1500);
+  };
+  return html`<button type="button" class="quiet" aria-label=${name} @click=${click} .textContent=${label}></button>`;
+}
 
 /** Names with their values. Those without a value are left out. @param {[unknown, unknown][]} pairs */
 export const facts = pairs => html`<dl>${pairs.map(([name, value]) => (value ? html`<dt>${name}</dt><dd>${value}</dd>` : nothing))}</dl>`;

@@ -28,12 +28,15 @@ use switch_channel::brands;
 /// A file's name and content.
 pub type File = (&'static str, &'static str);
 
-const SHARED: [File; 9] = [
+const SHARED: [File; 12] = [
     ("address.js", include_str!("../../../web/shared/address.js")),
     ("base.css", include_str!("../../../web/shared/base.css")),
+    ("browser.js", include_str!("../../../web/shared/browser.js")),
+    ("csv.js", include_str!("../../../web/shared/csv.js")),
     ("dialog.js", include_str!("../../../web/shared/dialog.js")),
     ("format.js", include_str!("../../../web/shared/format.js")),
     ("language.js", include_str!("../../../web/shared/language.js")),
+    ("pending.js", include_str!("../../../web/shared/pending.js")),
     ("providers.js", include_str!("../../../web/shared/providers.js")),
     ("redraw.js", include_str!("../../../web/shared/redraw.js")),
     ("widgets.js", include_str!("../../../web/shared/widgets.js")),

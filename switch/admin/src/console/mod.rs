@@ -27,7 +27,7 @@ macro_rules! files {
 }
 
 const FILES: &[File] = files! {
-    shared: api csv names page parts words zh;
+    shared: api names page parts words zh;
     auth: changes login passkey staff tabs;
     merchants: accounts agreements codes key_form keys links merchant merchants onboarding
         portal_link risk stores tokens trial webhook;

@@ -12,9 +12,9 @@ macro_rules! files {
 
 const INDEX: &str = include_str!("page/index.html");
 const FILES: &[File] = files! {
-    "api.js" "codes.js" "login.js" "operations.js" "page.css" "page.js" "parts.js" "payment.js"
-    "payments.js" "receipt.js" "records.js" "refund.js" "reports.js" "session.js" "statement.js"
-    "sums.js" "time.js" "today.js" "words.js" "zh.js"
+    "advice.js" "api.js" "codes.js" "login.js" "operations.js" "page.css" "page.js" "parts.js"
+    "payment.js" "payments.js" "receipt.js" "records.js" "refund.js" "reports.js" "session.js"
+    "statement.js" "sums.js" "time.js" "today.js" "words.js" "zh.js"
 };
 
 static ASSETS: LazyLock<Assets> = LazyLock::new(|| Assets::new("/m/assets", INDEX, FILES));

@@ -3,6 +3,7 @@
 import { html, nothing, render } from "./lit-html.js";
 import { submitted, values_of } from "./address.js";
 import { Failure, log_in, session, why_logged_out } from "./api.js";
+import { browser_storage } from "./browser.js";
 import { new_dialog } from "./dialog.js";
 import { sentence } from "./format.js";
 import { by_code, rich, t } from "./language.js";
@@ -56,7 +57,7 @@ async function use_passkey(event) {
   await attempt(async () => {
     if (event.submitter?.id === "passkey-create") created = { name, key: await create_passkey(name) };
     else await log_in_with_passkey(name).then(() => (created = undefined));
-    localStorage.setItem(LAST_NAME, name);
+    browser_storage.set(LAST_NAME, name);
   });
   is_busy = false;
 }
@@ -66,7 +67,7 @@ const public_key = () => (created ? html`
   <div id="passkey-public"><small class="aside">${t("Public key")}</small>${copyable(created.key)}</div>` : nothing);
 
 const passkey_form = () => html`<form class="inline" @submit=${use_passkey}>
-  <label>${t("Your login name")}<input id="staff-name" name="staff" value=${session()?.name ?? localStorage.getItem(LAST_NAME) ?? ""}
+  <label>${t("Your login name")}<input id="staff-name" name="staff" value=${session()?.name ?? browser_storage.get(LAST_NAME) ?? ""}
     required maxlength="32" autocomplete="username" autocapitalize="off" spellcheck="false"></label>
   <button id="passkey-login" class="main">${t("Log in with a passkey")}</button>
   <button id="passkey-create" class="quiet">${t("Create a passkey")}</button></form>${public_key()}`;

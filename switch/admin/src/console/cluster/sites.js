@@ -85,7 +85,7 @@ function control({ site, state }) {
 /** @param {Shard[]} shards @param {SiteState[]} sites */
 function tiles(shards, sites) {
   const tile = (/** @type {Shard} */ { shard, leader, open, manual }) =>
-    html`<li class=${leader ? `c${(leader - 1) % 5 + 1}` : "bad"} title=${t("Shard {shard}: {open} open, {manual} to decide", { shard, open: number(open), manual: number(manual) })}>${shard}</li>`;
+    html`<li class=${leader ? `c${(leader - 1) % 5 + 1}` : "bad"} tabindex="-1" title=${t("Shard {shard}: {open} open, {manual} to decide", { shard, open: number(open), manual: number(manual) })}>${shard}</li>`;
   const row = (/** @type {number} */ site) => {
     const led = shards.filter(({ leader }) => leader === site);
     if (!site && !led.length) return nothing;

@@ -93,7 +93,7 @@ function day_chart(query, { currency, rows }) {
   const share = (/** @type {number} */ value) => `${100 * value / (top - bottom || 1)}%`;
   const column = (/** @type {string} */ day) => {
     const net = Number(nets.get(day) ?? 0), place = `height: ${share(Math.abs(net))}; bottom: ${share(Math.min(net, 0) - bottom)}`;
-    return html`<div title="${day_text(day)}: ${money(nets.get(day) ?? 0, currency)}"><span class=${net < 0 ? "bad" : ""} .style=${place}></span></div>`;
+    return html`<div tabindex="-1" title="${day_text(day)}: ${money(nets.get(day) ?? 0, currency)}"><span class=${net < 0 ? "bad" : ""} .style=${place}></span></div>`;
   };
   return html`<figure role="img" aria-label=${t("Net of refunds by day. The table has the figures.")}><small>${money(BigInt(top), currency)}</small>
     <div class="columns">${days.map(column)}</div>

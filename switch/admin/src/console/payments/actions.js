@@ -17,7 +17,7 @@ const subject = ({ mch_id, out_trade_no, amount, currency }) =>
 /** @param {string} action @param {Story} story @returns {Promise<Outcome>} */
 async function send(action, { mch_id: mch, out_trade_no }, fields = {}) {
   await post(`/v1/payment/${action}`, { mch, out_trade_no, ...fields });
-  return ["good", t("The request is accepted. The payment's page shows its outcome.")];
+  return ["info", t("The request is accepted. The payment's page shows its outcome.")];
 }
 
 /** @param {Story} story @param {() => void} after */

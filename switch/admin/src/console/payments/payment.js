@@ -9,7 +9,7 @@ import { money } from "./format.js";
 import { IS_CHINESE, by_code, t } from "./language.js";
 import { merchant_label } from "./names.js";
 import { card, copyable, empty, facts, heading, items, loaded, merchant_link, notice, silent_sites, state, state_of, time, written } from "./parts.js";
-import { refundable, shared_sum, start_refund } from "./refund.js";
+import { pending_notices, pending_refunds, refundable, shared_sum, start_refund } from "./refund.js";
 import { record_returned } from "./returned.js";
 import { led_to } from "./search.js";
 import { timeline } from "./timeline.js";
@@ -101,9 +101,11 @@ function follow_up_item(story, step) {
   const { kind, out_refund_no, finished_at_ms } = step, name = step.origin ? word(step.origin, ORIGINS) : word(kind, FOLLOW_UPS);
   // The books sign receipts only for payments and refunds.
   const has_receipt = finished_at_ms && ["MERCHANT", "EXTERNAL"].includes(kind);
+  // At a card host, this reason also covers the card's limits.
+  const lacks_funds = kind === "MERCHANT" && step.state === "FAILED" && step.reason === "INSUFFICIENT_FUNDS" && story.method !== "CARD";
   return html`<li><div class="heading"><h3>${kind === "FINISH" ? name : t("{kind} of {amount}", { kind: name, amount: money(step.amount, story.currency) })}</h3>
       <div class="actions">${state_of(step)}${has_receipt ? receipt_link(story, finished_at_ms, out_refund_no) : nothing}</div></div>
-    ${outcome(step)}${facts([
+    ${outcome(step)}${lacks_funds ? html`<p>${t("The merchant must top up its balance at the provider, and then refund again.")}</p>` : nothing}${facts([
       [follow_up_id(kind), kind !== "CAPTURE" && number_of(out_refund_no)],
       [t("Receiver"), step.receiver],
       ...sent_ids(step.refund_no, step.card),
@@ -150,16 +152,23 @@ function summary(story) {
     ...steps("ORPHAN").map(step), is_void && part("void")].filter(Boolean).join("");
 }
 
-/** @param {Story} story @param {() => void} after */
-function told(story, after) {
+/** Why something is open although no operator must decide. The summary already explains the other waits. @param {Story} story */
+const delays = ({ waits, lacks_acceptance, authorised }) => waits
+  .filter(it => it.state !== "MANUAL" && (it.kind || !(lacks_acceptance || authorised || it.cause === "WAIT_PAYER")))
+  .map(it => notice("wait", html`<span>${it.kind ? html`<b>${t("{kind} of {amount}", { kind: word(it.kind, FOLLOW_UPS), amount: money(it.amount, it.currency) })}</b>` : nothing}
+    ${why_waiting(it)}</span>`));
+
+/** @param {Story} story @param {import("./pending.js").Pending} pending @param {() => void} after */
+function told(story, pending, after) {
   const { mch_id: mch, out_trade_no, finished_at_ms, events } = story, code = story.authorised ? "AUTHORISED" : story.state;
   const silent = silent_sites(story.silent, t("The newest records may be missing."));
   if (story.shut_until_ms) return html`${heading(out_trade_no)}<p class="lead">${by_code("payment.shut") || story.sentence}</p>${silent}`;
   return html`${heading(html`${money(story.moved || story.amount, story.currency)} ${state_of({ ...story, state: code })}`, html`${finished_at_ms ? receipt_link(story, finished_at_ms) : nothing}
       ${action_buttons(story, after)}
-      ${may_support() && refundable(story) > 0 ? html`<button @click=${() => start_refund(story, after)}>${t("Refund")}</button>` : nothing}
+      ${may_support() && refundable(story) > 0 && !pending.own ? html`<button @click=${() => start_refund(story, pending, after)}>${t("Refund")}</button>` : nothing}
       ${may_change() && refundable(story) > 0 ? html`<button @click=${() => record_returned(story, after)}>${t("Record an external refund")}</button>` : nothing}`)}
     <p class="lead">${summary(story)}</p>${silent}
+    ${pending_notices(story, pending, after)}${delays(story)}
     ${story.waits.filter(wait => wait.state === "MANUAL").map(wait => notice("wait",
       html`<span>${t("Two operators must decide.")} ${why_waiting(wait)} <b>${payout_warning(wait)}</b></span>
         <a href=${address("decide", { mch, out_trade_no })}>${t("Go to the decision")}</a>`))}
@@ -173,12 +182,14 @@ function told(story, after) {
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ query: { mch = "", out_trade_no = "" }, signal }) {
+  const pending = pending_refunds(mch, out_trade_no);
+  const load = () => get("/v1/story", { mch, out_trade_no }, signal).then(story => (pending.forget(story.refunds ?? []), story));
   /** @type {Watched<Story>} */
-  const watched = watch(signal, () => get("/v1/story", { mch, out_trade_no }, signal), story => (goes_on(story) ? 2000 : 0));
+  const watched = watch(signal, load, story => (goes_on(story) ? 2000 : 0));
   const understood = led_to.address === payment_address({ mch_id: mch, out_trade_no }) && led_to.understood;
   const missing = () => html`${heading(t("Payment"))}<div class="card">${empty(t("Merchant {mch} has no payment {out_trade_no}", { mch: merchant_label(mch), out_trade_no }),
     html`<a href=${address("search", { q: out_trade_no })}>${t("Search among all merchants")}</a>`)}</div>`;
   const view = () => html`${understood ? notice("info", understood) : nothing}
-    ${watched.failure?.code === "not_found" ? missing() : loaded(watched, story => told(story, watched.reload))}`;
+    ${watched.failure?.code === "not_found" ? missing() : loaded(watched, story => told(story, pending, watched.reload))}`;
   return { title: t("Payment {out_trade_no}", { out_trade_no }), view };
 }

@@ -39,7 +39,7 @@ function tags({ tags }) {
   const { store, ...others } = tags ?? {};
   const all = Object.entries(others).filter(([name]) => !(others.checkout && INTERNAL_TAGS.includes(name))), rest = all.length - TAGS_SHOWN;
   return html`${store ? html`<div class="store">${written(store)}</div>` : nothing}
-    ${all.slice(0, TAGS_SHOWN).map(([name, value]) => html`<span class="tag" title="${name}: ${value}">${written(name)}: ${written(value)}</span>`)}
+    ${all.slice(0, TAGS_SHOWN).map(([name, value]) => html`<span class="tag" tabindex="-1" title="${name}: ${value}">${written(name)}: ${written(value)}</span>`)}
     ${rest > 0 ? html`<small>${t("and {rest} more", { rest })}</small>` : nothing}`;
 }
 

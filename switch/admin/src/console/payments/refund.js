@@ -1,12 +1,16 @@
 // A refund by a member of staff.
 
 import { html, nothing } from "./lit-html.js";
-import { Failure, may_change, post, session } from "./api.js";
+import { Failure, may_change, may_support, post, session } from "./api.js";
+import { random_id } from "./browser.js";
 import { ask } from "./dialog.js";
 import { decimal, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
 import { merchant_label } from "./names.js";
 import { facts, field, notice } from "./parts.js";
+import { Pending } from "./pending.js";
+
+/** @import { RefundRequest } from "./pending.js" */
 
 const REASON_BYTES_MAX = 80;
 
@@ -35,14 +39,42 @@ function checked_amount(story, values) {
   return amount;
 }
 
+/** @param {Story} story @param {Pending} pending @param {RefundRequest} request @returns {Promise<Outcome>} */
+async function send({ mch_id: mch, out_trade_no, currency }, pending, request) {
+  const result = await pending.send(request, () => post("/v1/refund", { mch, out_trade_no, currency, ...request }));
+  if (!(result instanceof Failure)) return ["info", t("The refund is accepted. The payment's page shows its outcome.")];
+  if (result.code !== "refunds_changed") throw result;
+  return ["bad", t("This refund was not made, because the payment's refunds have changed. Close this and review them.")];
+}
+
+/** @param {number} amount @param {string} currency */
+const effect = (amount, currency) => t("{amount} will be refunded to the payer. This cannot be undone.", { amount: money(amount, currency) });
+
+/** @param {string} mch @param {string} out_trade_no */
+export const pending_refunds = (mch, out_trade_no) => new Pending(mch, out_trade_no, session()?.name ?? "");
+
+/** @param {Story} story @param {Pending} pending @param {() => void} after */
+export function pending_notices(story, pending, after) {
+  const resend = (/** @type {RefundRequest} */ request) => ask({
+    title: t("Send again"),
+    preview: async () => effect(request.amount, story.currency),
+    action: t("Confirm the refund"),
+    is_grave: true,
+    run: () => send(story, pending, request),
+    after,
+  });
+  const button = (/** @type {RefundRequest} */ request) => (may_support() ? html`<button class="main" @click=${() => resend(request)}>${t("Send again")}</button>` : nothing);
+  return pending.notices(minor => money(minor, story.currency), button, after);
+}
+
 /**
  * The refund's ID and the sum refunded so far are fixed when the dialog opens. The site therefore
  * recognises a retry, and rejects this refund if somebody else has made one meanwhile.
- * @param {Story} story @param {() => void} after
+ * @param {Story} story @param {Pending} pending @param {() => void} after
  */
-export function start_refund(story, after) {
+export function start_refund(story, pending, after) {
   const { mch_id: mch, out_trade_no, currency } = story, seen_refunded = story.refunded + story.reserved;
-  const out_refund_no = `staff-${crypto.randomUUID().replaceAll("-", "").slice(-20)}`;
+  const out_refund_no = `staff-${random_id()}`;
   ask({
     title: t("Refund this payment"),
     body: () => html`${facts([
@@ -50,18 +82,10 @@ export function start_refund(story, after) {
       [t("Earlier refunds"), seen_refunded && money(seen_refunded, currency)],
     ])}${sharing_notice(story)}${field(t("Amount in {currency}", { currency }), "amount", { value: decimal(refundable(story), currency), required: true, mode: "decimal" })}
       ${field(t("Reason, which the payer may see (optional)"), "reason")}`,
-    preview: async values => t("{amount} will be refunded to the payer. This cannot be undone.", { amount: money(checked_amount(story, values), currency) }),
+    preview: async values => effect(checked_amount(story, values), currency),
     action: t("Confirm the refund"),
     is_grave: true,
-    run: async values => {
-      try {
-        await post("/v1/refund", { mch, out_trade_no, out_refund_no, currency, seen_refunded, amount: checked_amount(story, values), reason: values.reason });
-      } catch (error) {
-        if (Failure.of(error).code !== "refunds_changed") throw error;
-        return ["bad", t("This refund was not made, because the payment's refunds have changed. Close this and review them.")];
-      }
-      return ["good", t("The refund is accepted. The payment's page shows its outcome.")];
-    },
+    run: values => send(story, pending, { out_refund_no, seen_refunded, amount: checked_amount(story, values), reason: values.reason }),
     after,
   });
 }

@@ -1,6 +1,7 @@
 // Requests to the site, and the session that they carry.
 
 import { with_query } from "./address.js";
+import { tab_storage } from "./browser.js";
 import { by_code, t } from "./language.js";
 import { redraw } from "./redraw.js";
 import { announce_login, announce_logout, join_tabs, last_logout } from "./tabs.js";
@@ -56,7 +57,7 @@ export class Failure extends Error {
 }
 
 /** @type {Login | null} */
-let login = JSON.parse(sessionStorage.getItem(KEPT) ?? "null");
+let login = JSON.parse(tab_storage.get(KEPT) ?? "null");
 /** Why there is no session, if there was one or a login failed. */
 export let why_logged_out = "";
 
@@ -73,8 +74,7 @@ export const site_now = () => Date.now() + (login?.ahead_ms ?? 0);
 function keep(next, why) {
   login = next;
   why_logged_out = why;
-  if (next) sessionStorage.setItem(KEPT, JSON.stringify(next));
-  else sessionStorage.removeItem(KEPT);
+  tab_storage.set(KEPT, next && JSON.stringify(next));
   dispatchEvent(new Event("sessionchange"));
 }
 
@@ -99,7 +99,7 @@ const is_same_person = ({ session: { name, role } }) => name === session()?.name
 
 /** Replaces the session without opening the view again, which would reset what was typed. @param {Login} next */
 function renew(next) {
-  sessionStorage.setItem(KEPT, JSON.stringify(login = next));
+  tab_storage.set(KEPT, JSON.stringify(login = next));
   dispatchEvent(new Event("sessionrenewed"));
   redraw();
 }

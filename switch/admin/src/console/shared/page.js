@@ -117,7 +117,7 @@ function operator() {
 function bar() {
   const cluster = live.answer?.own.status.cluster ?? session()?.cluster;
   return html`<header><div class="bar">
-    <a class="brand" href="#/">payswitch ${cluster ? html`<small title=${cluster}>${t("cluster {id}", { id: cluster.slice(0, 8) })}</small>` : nothing}</a>
+    <a class="brand" href="#/">payswitch ${cluster ? html`<small tabindex="-1" title=${cluster}>${t("cluster {id}", { id: cluster.slice(0, 8) })}</small>` : nothing}</a>
     <form role="search" @submit=${submitted(({ q }) => q && go(address("search", { q })))}>
       <input id="search" name="q" type="search" value=${name === "search" ? current().query.q ?? "" : ""} aria-label=${t("Search")} aria-keyshortcuts="/"
         placeholder=${t("ID, merchant, or amount and time")} autocomplete="off" autocapitalize="off" spellcheck="false"><kbd aria-hidden="true">/</kbd></form>

@@ -7,7 +7,7 @@ import { ended, moment, sentence } from "./format.js";
 import { by_code, t } from "./language.js";
 import { merchant_name } from "./names.js";
 import { redraw } from "./redraw.js";
-import { badge, checked, field, notice, save_file, written } from "./widgets.js";
+import { badge, checked, copy_button, field, notice, save_file, written } from "./widgets.js";
 import { record_state } from "./words.js";
 
 export * from "./widgets.js";
@@ -90,17 +90,7 @@ export function silent_sites(silent, effect) {
 }
 
 /** A number or a command, with a button that copies it. @param {string} text */
-export function copyable(text) {
-  // The button changes its own text, because a redraw does not reach a dialog's outcome.
-  const copy = async (/** @type {Event} */ event) => {
-    const button = /** @type {HTMLElement} */ (event.currentTarget);
-    await navigator.clipboard.writeText(text);
-    button.textContent = t("Copied");
-    setTimeout(() => (button.textContent = t("Copy")), 1500);
-  };
-  return html`<span class="copyable"><code>${text}</code>
-    <button type="button" class="quiet" aria-label=${t("Copy {text}", { text })} @click=${copy} .textContent=${t("Copy")}></button></span>`;
-}
+export const copyable = text => html`<span class="copyable"><code>${text}</code> ${copy_button(t("Copy"), text, t("Copy {text}", { text }))}</span>`;
 
 /** A form that opens a page with its values. @param {string} page @param {unknown} fields */
 export const filter_form = (page, fields) =>

@@ -1213,6 +1213,15 @@ export const TEXTS = {
   "Reads, reconciles, accepts differences, and exports.": "可查看、对账、确认差异和导出。",
   "Onboarding": "商户进件",
   "Operator": "管理员",
+  "Could not copy": "复制失败",
+  "Somebody else has tried to refund this payment here. Review its refunds before you make one.": "其他用户曾在此对这笔交易发起退款。退款前，请先核对它的退款记录。",
+  "The outcome of a refund of {amount} is unknown. Sending it again is safe: the customer is refunded only once.": "一笔 {amount} 的退款结果未知。可以放心重新提交，顾客只会收到一次退款。",
+  "Stop checking": "不再核实",
+  "Stop checking this refund?": "不再核实这笔退款？",
+  "This does not cancel the refund. If it was made, it will appear in the payment's details.": "这不会撤销退款。如果已经退款，它会显示在交易详情中。",
+  "Review the payment's refunds before you refund again.": "再次退款前，请先核对这笔交易的退款记录。",
+  "Send again": "重新提交",
+  "The merchant must top up its balance at the provider, and then refund again.": "商户须先在支付机构充值，再重新发起退款。",
 };
 
 /** By the site's code. @type {Record<string, string>} */
@@ -1297,6 +1306,9 @@ export const CODES = {
   "doubt.LOST_AND_CHARGED_TWICE": "该订单在数据恢复中丢失，且被重复扣款。",
   "doubt.MISMATCH": "支付机构返回的金额、币种或单号与请求不符。",
   "doubt.NEEDS_ACTION": "支付机构已受理，但需人工处理后才能完成。",
+  "doubt.TOP_UP": "商户在支付机构的余额不足以退款，请充值；系统会自动重试。",
+  "doubt.UNFREEZE": "商户在支付机构的可用余额不足以退款，请完结该笔交易的分账或充值；系统会自动重试。",
+  "doubt.AWAIT_SALES": "商户今日的收款不足以退款，充值无效；系统会自动重试，直到新的收款足够为止。",
   "doubt.NO_RESULT": "尚无结果。",
   "doubt.PROCESSING": "支付机构正在处理。",
   "doubt.RETRYING": "支付机构暂时拒绝，系统正在重试。",

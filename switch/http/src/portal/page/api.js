@@ -1,6 +1,7 @@
 // Requests to the portal's API. Reads take turns, because a merchant may run only two reports at once.
 
 import { with_query } from "./address.js";
+import { random_id } from "./browser.js";
 import { redraw } from "./redraw.js";
 import { end_session, kept } from "./session.js";
 
@@ -121,7 +122,7 @@ export const post = async (path, body) => JSON.parse(await (await request(path, 
 /** @param {string} out_trade_no */
 export const payment_path = out_trade_no => `/payments/${encodeURIComponent(out_trade_no)}`;
 /** An ID that makes a change safe to repeat. */
-export const new_id = () => `portal-${Array.from(crypto.getRandomValues(new Uint8Array(10)), it => it.toString(16).padStart(2, "0")).join("")}`;
+export const new_id = () => `portal-${random_id()}`;
 
 /**
  * Loads something for a screen, and again on request or during an outage. A failure keeps the last value.

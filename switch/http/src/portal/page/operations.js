@@ -5,14 +5,15 @@ import { address } from "./address.js";
 import { get, watch } from "./api.js";
 import { t } from "./language.js";
 import { cash, loaded, month_of, month_picker } from "./parts.js";
+import { search, state_badge } from "./records.js";
 import { report_heading } from "./reports.js";
-import { moment } from "./time.js";
+import { DAY_MS, moment } from "./time.js";
 import { aside, empty, notice, written } from "./widgets.js";
-import { word } from "./words.js";
+import { REASONS, word } from "./words.js";
 
 /**
  * @typedef {{ at: number, by: string, user?: string, action: string, out_trade_no?: string, amount?: number, currency?: string,
- *   code_id?: string, store?: string }} Operation
+ *   out_refund_no?: string, code_id?: string, store?: string, record?: Line }} Operation
  * @typedef {{ operations: Operation[], next?: string, complete?: boolean }} Log
  */
 
@@ -20,10 +21,25 @@ const ACTIONS = { refund: t("Refund requested"), code_created: t("Code created")
 const AUTHORS = { api: t("Your system"), platform: t("Platform staff"), portal: t("Merchant portal") };
 
 /** @param {Operation} operation */
-function row({ at, by, user, action, out_trade_no, amount, currency, code_id, store }) {
+function row({ at, by, user, action, out_trade_no, amount, currency, code_id, store, record }) {
   const subject = out_trade_no ? html`<a href=${address("payment", { id: out_trade_no })}>${out_trade_no}</a>` : written([store, code_id].filter(Boolean).join(" · "));
-  return html`<li><div><span>${word(action, ACTIONS)} ${amount && currency ? html`<b>${cash(amount, currency)}</b>` : nothing}${aside(subject)}</span>
+  return html`<li><div><span>${word(action, ACTIONS)} ${amount && currency ? html`<b>${cash(amount, currency)}</b>` : nothing}${aside(subject)}
+    ${aside(record && html`${state_badge(record)} ${record.at && record.reason !== "NONE" ? word(record.reason, REASONS) : nothing}`)}</span>
     <span class="n">${user ? written(user) : word(by, AUTHORS)}${aside(moment(at))}</span></div></li>`;
+}
+
+/** The log has only requests. This adds the record of each refund that is open or has failed. @param {Operation[]} operations @param {AbortSignal} signal */
+async function add_records(operations, signal) {
+  const refunds = operations.filter(it => it.out_refund_no), lines = [];
+  if (!refunds.length) return;
+  // Open ones first, so that one that fails meanwhile is not missed. A day allows for clock skew.
+  for (const filter of [{ state: "open" }, { state: "FAILED", from: refunds[refunds.length - 1].at - DAY_MS }]) {
+    let found;
+    do found = await search({ ...filter, kind: "refund", limit: 1000 }, () => false, signal, found);
+    while (found.next);
+    lines.unshift(...found.lines);
+  }
+  for (const refund of refunds) refund.record = lines.find(it => it.out_trade_no === refund.out_trade_no && it.out_refund_no === refund.out_refund_no);
 }
 
 /** @param {Visit} visit @returns {Page} */
@@ -33,6 +49,7 @@ export function open({ query, signal }) {
   const log = watch(signal, async last => {
     /** @type {Log} */
     const page = await get("/operations", { month, after: last?.next }, signal);
+    await add_records(page.operations, signal);
     return { ...page, complete: last?.complete !== false && page.complete, operations: [...last?.operations ?? [], ...page.operations] };
   });
   const content = (/** @type {Log} */ { operations, next, complete }) => html`

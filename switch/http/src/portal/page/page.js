@@ -7,7 +7,7 @@ import * as codes from "./codes.js";
 import { IS_CHINESE, switch_language, t } from "./language.js";
 import { log_in, logged_out, take_credential } from "./login.js";
 import * as operations from "./operations.js";
-import { loaded } from "./parts.js";
+import { link_button, loaded } from "./parts.js";
 import * as payment from "./payment.js";
 import * as payments from "./payments.js";
 import * as receipt from "./receipt.js";
@@ -75,6 +75,7 @@ function arrive() {
 /** Starts anew, with the session that there is now or that the address brings. */
 function enter() {
   leave();
+  payments.forget_search();
   const { signal } = visit;
   entry = watch(signal, async () => {
     await log_in();
@@ -97,7 +98,7 @@ function header() {
 
 const footer = () => html`<footer>${page ? html`<span>${t("Times are in UTC{offset}", { offset: merchant.utc_offset })}</span>` : nothing}
   <button class="quiet" lang=${IS_CHINESE ? "en" : "zh-CN"} @click=${switch_language}>${IS_CHINESE ? "English" : "中文"}</button>
-  ${page ? html`<button class="quiet" @click=${() => end_session("logout")}>${t("Sign out")}</button>` : nothing}</footer>`;
+  ${page ? html`${link_button()}<button class="quiet" @click=${() => end_session("logout")}>${t("Sign out")}</button>` : nothing}</footer>`;
 
 function draw() {
   document.title = page ? `${page.title} · ${merchant_name()}` : t("Merchant portal");

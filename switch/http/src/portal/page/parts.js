@@ -6,8 +6,9 @@ import { Failure } from "./api.js";
 import { decimal, parse_amount } from "./format.js";
 import { t } from "./language.js";
 import { redraw } from "./redraw.js";
+import { way_in } from "./session.js";
 import { month_before, month_text, today } from "./time.js";
-import { notice, save_file, select } from "./widgets.js";
+import { copy_button, notice, save_file, select } from "./widgets.js";
 import { PROBLEMS } from "./words.js";
 
 /** WeChat's browser neither prints nor reliably saves files. */
@@ -68,6 +69,12 @@ export function month_picker(screen, chosen) {
   return html`<form class="month" @input=${choose}>${select(t("Month"), "month", months.map(it => [it, month_text(it)]), chosen)}</form>`;
 }
 
+/** The address bar has no secret, so a browser's "Open in browser" would lose the session. */
+export function link_button() {
+  const address = way_in();
+  return address ? copy_button(t("Copy link"), address) : nothing;
+}
+
 /** A button whose work takes a request, and the failure of its last try. */
 export class Task {
   is_busy = false;
@@ -80,7 +87,8 @@ export class Task {
   }
 
   notice() {
-    return this.failure ? notice("bad", explained(this.failure)) : nothing;
+    if (this.failure?.code !== "wechat") return this.failure ? notice("bad", explained(this.failure)) : nothing;
+    return notice("wait", html`<span>${t("WeChat may not save files. If none appears, copy the link that you came by, and open it in a browser.")}</span>${link_button()}`);
   }
 
   /** @param {() => Promise<unknown>} work */
@@ -97,5 +105,5 @@ export class Task {
 /** @param {Blob} blob @param {string} name */
 export function download(blob, name) {
   save_file(blob, name);
-  if (IS_WECHAT) throw new Failure("input", t("WeChat may not save files. If none appears, sign in from your phone's browser or a computer."));
+  if (IS_WECHAT) throw new Failure("wechat");
 }

@@ -2,6 +2,7 @@
 
 import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
+import { advice_notice, load_advice } from "./advice.js";
 import { watch } from "./api.js";
 import { t } from "./language.js";
 import { back_link, cash, loaded, refresh_button } from "./parts.js";
@@ -9,10 +10,13 @@ import { last_search } from "./payments.js";
 import { search, signed_amount, state_badge, still_open, time_of, wallet_id } from "./records.js";
 import { Refunder } from "./refund.js";
 import { moment, timestamp } from "./time.js";
-import { aside, card, empty, facts, heading, notice, written } from "./widgets.js";
+import { aside, card, empty, facts, heading, written } from "./widgets.js";
 import { KINDS, ORIGINS, REASONS, wallet_name, word } from "./words.js";
 
-/** @typedef {{ payment?: Line, others: Line[] }} Story */
+/** @typedef {{ payment?: Line, others: Line[], advice: import("./advice.js").Advice[] }} Story */
+
+/** While something is open, the screen reloads after pauses that double from the first to the last. */
+const FIRST_PAUSE_MS = 1000, LAST_PAUSE_MS = 32_000;
 
 const is_payment = (/** @type {Line} */ line) => line.kind === "payment";
 
@@ -24,7 +28,7 @@ async function load(out_trade_no, signal) {
   do final = await search({ out_trade_no, limit: 1000 }, has_payment, signal, final);
   while (final.next && !has_payment(final.lines));
   const lines = [...still_open(open.lines, final.lines), ...final.lines];
-  return { payment: lines.find(is_payment), others: lines.filter(it => !is_payment(it)) };
+  return { payment: lines.find(is_payment), others: lines.filter(it => !is_payment(it)), advice: await load_advice(lines, signal) };
 }
 
 /** @param {Line} line */
@@ -39,12 +43,12 @@ const follow_up = line => html`<li><div>
   <span class="n">${signed_amount(line)}${aside(state_badge(line))}
     ${aside(line.kind === "refund" && line.state === "SUCCESS" && line.out_refund_no && html`<a href=${receipt_address(line)}>${t("Refund receipt")}</a>`)}</span></div></li>`;
 
-/** @param {Line} payment @param {Line[]} others @param {Refunder} refunder */
-function details(payment, others, refunder) {
+/** @param {Line} payment @param {Story} story @param {Refunder} refunder */
+function details(payment, { others, advice }, refunder) {
   const { state, currency, amount, moved, provider, tags } = payment, is_paid = state === "PAID";
   const refunded = is_paid ? others.reduce((all, it) => all - it.net, 0) : 0;
   const reserved = others.filter(it => it.kind === "refund" && !it.at).reduce((all, it) => all + it.amount, 0);
-  return html`${payment.at ? nothing : notice("wait", t("This payment has no outcome yet. Refresh in a moment, and do not ask the customer to pay again."))}
+  return html`${advice.map(advice_notice)}
     ${refunder.notices(payment)}
     <section class="card order" aria-label=${t("Payment")}><div class="amount"><p class="figure">${cash(is_paid ? moved : amount, currency)}</p>${state_badge(payment, refunded)}</div>
     ${is_paid ? html`<div class="actions spread"><a class="button" href=${receipt_address(payment)}>${t("Receipt")}</a>${refunder.button(payment, refunded + reserved)}</div>` : nothing}
@@ -68,14 +72,22 @@ function details(payment, others, refunder) {
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ query: { id = "-" }, signal }) {
+  let pause_ms = FIRST_PAUSE_MS, timer = 0;
   /** @type {Watched<Story>} */
   const story = watch(signal, async () => {
-    const loaded = await load(id || "-", signal);
-    refunder.reconcile(loaded.others);
+    const loaded = await load(id || "-", signal), { accepted_id } = refunder;
+    refunder.pending.forget(loaded.others);
+    const goes_on = loaded.advice.some(it => !it.line.at) || (accepted_id && !loaded.others.some(it => it.out_refund_no === accepted_id));
+    clearTimeout(timer);
+    if (goes_on && pause_ms <= LAST_PAUSE_MS) timer = setTimeout(() => signal.aborted || reload(2 * pause_ms), pause_ms);
     return loaded;
   });
-  const refunder = new Refunder(id, signal, story.reload);
-  const content = (/** @type {Story} */ { payment, others }) => (payment ? details(payment, others, refunder)
+  function reload(next_pause_ms = FIRST_PAUSE_MS) {
+    pause_ms = next_pause_ms;
+    story.reload();
+  }
+  const refunder = new Refunder(id, signal, () => reload());
+  const content = (/** @type {Story} */ loaded) => (loaded.payment ? details(loaded.payment, loaded, refunder)
     : html`<div class="card">${empty(t("No such payment"), t("Check the order ID. A new payment can take a few seconds to appear."))}</div>`);
   const view = () => html`<div class="stack narrow">${back_link(last_search, t("Payments"))}
     ${heading(t("Payment details"), refresh_button(story))}${loaded(story, content)}</div>`;

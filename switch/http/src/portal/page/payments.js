@@ -31,6 +31,7 @@ const VIEWS = {
 
 /** The last search, to which a payment's screen leads back. */
 export let last_search = address("payments");
+export const forget_search = () => (last_search = address("payments"));
 
 /** The stores that sold in the last week, loaded once for each session. Reports link to the others. @type {WeakMap<object, string[]>} */
 const stores = new WeakMap();
@@ -133,7 +134,11 @@ export function open({ query, signal }) {
   });
   async function save() {
     const filter = filter_of(query), days = typeof filter.from === "string" ? [filter.from, filter.to] : [today()];
-    download(await file("/export", { ...filter, ...IS_CHINESE ? { lang: "zh" } : { excel: true } }, signal), `${[merchant.mch_id, ...days].join("_")}.csv`);
+    const exported = (/** @type {Parameters} */ format) => file("/export", { ...filter, ...format }, signal);
+    // A site of 0.9.0 has no sheet in English.
+    const sheet = exported(IS_CHINESE ? { lang: "zh" } : { format: "sheet" })
+      .catch(error => (Failure.of(error).field === "format" ? exported({ excel: true }) : Promise.reject(error)));
+    download(await sheet, `${[merchant.mch_id, ...days].join("_")}.csv`);
   }
   const more = () => (found.failure ? failed(found.failure, found.reload)
     : html`<button class="wide" ?disabled=${found.is_busy} @click=${found.reload}>${t("Load more")}</button>`);

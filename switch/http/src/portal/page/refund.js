@@ -1,7 +1,4 @@
 // Refunds one payment, at most once for each dialog.
-//
-// A request is stored before it is sent, and forgotten only when its outcome is known. Until then,
-// also after a reload, the screen offers to send that same request again instead of a new refund.
 
 import { html, nothing } from "./lit-html.js";
 import { Failure, get, new_id, payment_path, post } from "./api.js";
@@ -9,11 +6,12 @@ import { ask } from "./dialog.js";
 import { decimal } from "./format.js";
 import { t } from "./language.js";
 import { Task, cash, explained, typed_amount, unit } from "./parts.js";
-import { merchant, refund_limit } from "./session.js";
+import { Pending } from "./pending.js";
+import { kept, merchant, refund_limit } from "./session.js";
 import { facts, field, notice } from "./widgets.js";
 
 /**
- * @typedef {{ out_refund_no: string, amount: number, seen_refunded: number, reason?: string }} Request
+ * @import { RefundRequest } from "./pending.js"
  * @typedef {{ currency: string, paid: number, seen_refunded: number, refundable: number, sends_events: boolean }} Refundable
  */
 
@@ -36,7 +34,7 @@ function checked_amount({ currency, seen_refunded, refundable }, values) {
 function accepted({ state, amount, currency }) {
   if (state === "SUCCESS") return ["good", t("{amount} has been refunded.", { amount: cash(amount, currency) })];
   if (state === "FAILED") return ["bad", t("The refund failed, and no money was returned. The payment's details show why.")];
-  return ["good", t("The refund of {amount} is accepted. The payment's details show when it is complete.", { amount: cash(amount, currency) })];
+  return ["info", t("The refund of {amount} is requested, but not complete yet. The payment's details show its progress.", { amount: cash(amount, currency) })];
 }
 
 /** @param {Failure} failure @param {string} currency @returns {Outcome} */
@@ -48,53 +46,25 @@ function rejected(failure, currency) {
 
 export class Refunder {
   task = new Task();
-  is_sending = false;
+  /** The last refund that was accepted, which the books may not have yet. */
+  accepted_id = "";
   /** The outcome of a repeated request. @type {Outcome | undefined} */
   outcome;
 
   /** @param {string} out_trade_no @param {AbortSignal} signal @param {() => void} reload Loads the payment's records. */
   constructor(out_trade_no, signal, reload) {
     this.path = payment_path(out_trade_no);
-    this.key = `payswitch.refund ${merchant.mch_id} ${out_trade_no}`;
+    this.pending = new Pending(merchant.mch_id, out_trade_no, kept.session?.user ?? "");
     this.signal = signal;
     this.reload = reload;
   }
 
-  /** The request whose outcome is unknown. @returns {Request | null} */
-  get pending() {
-    return JSON.parse(sessionStorage.getItem(this.key) ?? "null");
-  }
-
-  forget() {
-    sessionStorage.removeItem(this.key);
-  }
-
-  /** A refund that has a record is no longer in doubt. @param {Line[]} lines */
-  reconcile(lines) {
-    const id = this.pending?.out_refund_no;
-    if (id && lines.some(it => it.out_refund_no === id)) this.forget();
-  }
-
-  /** Throws if the outcome is still unknown. @param {Request} request @param {string} currency @returns {Promise<Outcome>} */
+  /** Throws if the outcome is still unknown. @param {RefundRequest} request @param {string} currency @returns {Promise<Outcome>} */
   async send(request, currency) {
-    const is_repeat = !!this.pending;
-    sessionStorage.setItem(this.key, JSON.stringify(request));
-    this.is_sending = !is_repeat;
-    try {
-      const outcome = accepted(await post(`${this.path}/refunds`, request));
-      this.forget();
-      return outcome;
-    } catch (error) {
-      const failure = Failure.of(error);
-      // Even a first try may have an earlier copy: a browser resends a request whose connection breaks.
-      if (failure.is_transient || failure.status === 401) throw failure;
-      // Only the leader's own rejections come after it has looked for an earlier copy, committed or not.
-      if (is_repeat && ![409, 422].includes(failure.status)) throw failure;
-      this.forget();
-      return rejected(failure, currency);
-    } finally {
-      this.is_sending = false;
-    }
+    const result = await this.pending.send(request, () => post(`${this.path}/refunds`, request));
+    if (result instanceof Failure) return rejected(result, currency);
+    this.accepted_id = request.out_refund_no;
+    return accepted(result);
   }
 
   /** Fixes the refund's ID and the sum refunded so far, and opens the dialog. @param {Line} payment */
@@ -125,34 +95,18 @@ export class Refunder {
 
   /** @param {Line} payment @param {number} taken What is refunded or being refunded. */
   button(payment, taken) {
-    const is_offered = refund_limit(payment.currency) > 0 && taken < payment.moved && !this.pending;
+    const is_offered = refund_limit(payment.currency) > 0 && taken < payment.moved && !this.pending.own;
     return is_offered ? this.task.button(t("Refund"), () => this.start(payment), "main") : nothing;
-  }
-
-  /** Giving up is safe, because the next dialog shows the refunds as the leader knows them. */
-  dismiss() {
-    ask({
-      title: t("Stop checking this refund?"),
-      body: () => html`<p>${t("This does not cancel the refund. If it was made, it will appear in the payment's details.")}</p>`,
-      action: t("Stop checking"),
-      run: async () => {
-        this.forget();
-        return ["info", t("Review the payment's refunds before you refund again.")];
-      },
-      after: this.reload,
-    });
   }
 
   /** @param {Line} payment */
   notices({ currency }) {
-    const request = this.is_sending ? null : this.pending;
-    if (!request) return html`${this.task.notice()}${this.outcome ? notice(this.outcome[0], this.outcome[1]) : nothing}`;
-    const repeat = async () => {
+    const repeat = async (/** @type {RefundRequest} */ request) => {
       this.outcome = await this.send(request, currency);
       this.reload();
     };
-    const text = t("The outcome of a refund of {amount} is unknown. Sending it again is safe: the customer is refunded only once.", { amount: cash(request.amount, currency) });
-    return html`${notice("wait", html`<span>${text}</span><div class="actions">${refund_limit(currency) ? this.task.button(t("Send again"), repeat, "main") : nothing}
-      <button @click=${() => this.dismiss()}>${t("Stop checking")}</button></div>`)}${this.task.notice()}`;
+    const button = (/** @type {RefundRequest} */ request) => (refund_limit(currency) ? this.task.button(t("Send again"), () => repeat(request), "main") : nothing);
+    return html`${this.pending.notices(minor => cash(minor, currency), button, this.reload)}${this.task.notice()}
+      ${this.outcome ? notice(this.outcome[0], this.outcome[1]) : nothing}`;
   }
 }

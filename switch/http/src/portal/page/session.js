@@ -1,5 +1,7 @@
 // Who is signed in, for which merchant, and what they may do.
 
+import { tab_storage } from "./browser.js";
+
 /**
  * @typedef {{ token: string, mch_id: string, user: string, store?: string, refund_limits: Record<string, number>, codes: boolean,
  *   return_url?: string }} Session
@@ -11,13 +13,20 @@
 const KEPT = "payswitch.portal";
 
 /** The session and the ticket that opened it, or else what has ended. @type {Kept} */
-export let kept = JSON.parse(sessionStorage.getItem(KEPT) ?? "{}");
+export let kept = JSON.parse(tab_storage.get(KEPT) ?? "{}");
 /** Loaded before any screen opens. @type {Merchant} */
 export let merchant;
 
-/** @param {Kept} next */
-export function keep(next) {
-  sessionStorage.setItem(KEPT, JSON.stringify(kept = next));
+/** The link that opened the session. It outlasts the session by months, so it is never stored. @type {string | undefined} */
+let link;
+
+/** An address that lets this user in from another browser. */
+export const way_in = () => (link ? `${location.origin}${location.pathname}#link=${link}` : kept.session?.return_url);
+
+/** @param {Kept} next @param {string} [opened_by] */
+export function keep(next, opened_by) {
+  link = next.session && opened_by;
+  tab_storage.set(KEPT, JSON.stringify(kept = next));
 }
 
 /** @param {Merchant} loaded */

@@ -2,11 +2,12 @@
 
 import { html, nothing } from "./lit-html.js";
 import { get, watch } from "./api.js";
-import { count } from "./format.js";
+import { csv_file, text_cell } from "./csv.js";
+import { count, decimal } from "./format.js";
 import { t } from "./language.js";
-import { IS_WECHAT, cash, loaded, month_of, month_picker } from "./parts.js";
+import { IS_WECHAT, Task, cash, download, loaded, month_of, month_picker } from "./parts.js";
 import { report_heading } from "./reports.js";
-import { merchant_name } from "./session.js";
+import { merchant, merchant_name } from "./session.js";
 import { grouped, refunded_note } from "./sums.js";
 import { days_text, month_text, short_day } from "./time.js";
 import { aside, card, empty, facts, notice, print_button, table, written } from "./widgets.js";
@@ -34,6 +35,7 @@ function part_view({ currency, total, rows }, { from, to }) {
   return html`<section class="card order"><div class="amount"><h2 class="caption">${t("After refunds and fees, {days}", { days: days_text(from, to) })}</h2>
     <p class="figure">${money(total.net)}</p></div>${facts([
       [t("Merchant"), written(merchant_name())],
+      [t("Period"), `${from} – ${to}`],
       [t("Payments ({count})", { count: total.payments }), money(total.paid)],
       [t("Refunds ({count})", { count: total.refunds }), money(-total.refunded)],
       [t("Your discounts"), total.discounts === null ? t("Unknown") : total.discounts && money(-total.discounts)],
@@ -47,16 +49,34 @@ function part_view({ currency, total, rows }, { from, to }) {
     ], rows))}`;
 }
 
+/** A row for each bill, and none for the total, so that columns can be summed. @param {Statement} statement */
+function statement_file({ currencies, incomplete_days }) {
+  const headings = [t("Day"), t("Merchant ID"), t("Wallet"), t("Currency"), t("Sales"), t("Received"), t("Number of refunds"), t("Refunded"),
+    t("Your discounts"), t("Fees"), t("Net"), t("Note")];
+  const is_same = (/** @type {Bill} */ a, /** @type {Bill} */ b) => a.day === b.day && a.provider === b.provider;
+  const start = (/** @type {Bill} */ { day, provider }) => [day, text_cell(merchant.mch_id), text_cell(wallet_name(provider))];
+  const warning = text_cell(t("The bill is missing or not final"));
+  const billed = currencies.flatMap(({ currency, rows }) => rows.map(row => {
+    const major = (/** @type {number | null} */ minor) => (minor === null ? "" : decimal(minor, currency, String));
+    return [...start(row), currency, row.payments, major(row.paid), row.refunds, ...[row.refunded, row.discounts, row.fees, row.net].map(major),
+      incomplete_days.some(it => is_same(it, row)) ? warning : ""];
+  }));
+  const missing = incomplete_days.filter(it => !currencies.some(({ rows }) => rows.some(row => is_same(it, row))));
+  return csv_file([headings.map(it => text_cell(it)), ...billed, ...missing.map(it => [...start(it), ...Array(8).fill(""), warning])]);
+}
+
 /** @param {Visit} visit @returns {Page} */
 export function open({ query, signal }) {
-  const month = month_of(query);
+  const month = month_of(query), saving = new Task();
   /** @type {Watched<Statement>} */
   const watched = watch(signal, () => get("/statement", { month }, signal));
   const none = html`<div class="card">${empty(t("No bills for {month} yet", { month: month_text(month) }), t("Wallets issue each day's bill on the next day. Until then, see Totals."))}</div>`;
   const content = (/** @type {Statement} */ statement) => html`${statement.complete ? nothing : incomplete(statement)}
     ${statement.currencies.length ? statement.currencies.map(it => part_view(it, statement)) : statement.partial ? nothing : none}
     <small>${t("The statement follows the wallets' bills. Payments without a bill, such as some card payments, are not in it.")}</small>`;
+  const actions = (/** @type {Statement} */ statement) => html`<div class="actions">
+    ${saving.button(t("Export"), async () => download(statement_file(statement), `statement_${merchant.mch_id}_${month}.csv`))}${IS_WECHAT ? nothing : print_button()}</div>`;
   const view = () => html`${report_heading("statement")}<div class="stack narrow">
-    <div class="heading bottom">${month_picker("statement", month)}${watched.value?.currencies.length && !IS_WECHAT ? print_button() : nothing}</div>${loaded(watched, content)}</div>`;
+    <div class="heading bottom">${month_picker("statement", month)}${watched.value?.currencies.length ? actions(watched.value) : nothing}</div>${saving.notice()}${loaded(watched, content)}</div>`;
   return { title: t("Statement"), view };
 }

@@ -64,7 +64,7 @@ export function chart(label, bars, currency) {
   const column = (/** @type {number | undefined} */ value, /** @type {string} */ kind) =>
     (value === undefined ? nothing : html`<i class=${kind} .style=${`height: ${value && Math.max(1.5, 100 * value / top)}%`}></i>`);
   return top ? html`<figure class="chart" role="img" aria-label=${label}><small>${cash(top, currency)}</small>
-    <div class="plot">${bars.map(it => html`<div title=${it.title}>${column(it.before, "before")}${column(it.value, "now")}<small>${it.label}</small></div>`)}</div>
+    <div class="plot">${bars.map(it => html`<div tabindex="-1" title=${it.title}>${column(it.before, "before")}${column(it.value, "now")}<small>${it.label}</small></div>`)}</div>
   </figure>` : nothing;
 }
 
