@@ -5,6 +5,7 @@ mod abroad;
 mod actions;
 mod back_office;
 mod desk;
+mod forms;
 mod key_mistakes;
 mod login;
 mod outages;

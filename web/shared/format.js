@@ -8,6 +8,8 @@ import { IS_CHINESE, t } from "./language.js";
 /** The decimals of each currency by ISO 4217. @type {Map<string, number>} */
 const DECIMALS = new Map(Object.entries(await (await fetch(new URL("currencies.json", import.meta.url))).json()));
 const AMOUNT_MAX = 1e15;
+/** The sites give this maximum to a collection code that names none, in minor units. */
+const CODE_MAXIMUM = 500_000;
 const LOCALE = IS_CHINESE ? "zh-CN" : "en-GB";
 const GROUPED = new Intl.NumberFormat("en");
 const TIME = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
@@ -75,6 +77,10 @@ export function parse_amount(text, currency) {
   return minor;
 }
 
+/** The label of a collection code's maximum. @param {string} currency */
+export const maximum_label = currency =>
+  (is_currency(currency) ? t("Maximum ({amount} if empty)", { amount: money(CODE_MAXIMUM, currency) }) : t("Maximum (optional)"));
+
 /** A local day as `2026-12-17`. @param {number} at_ms @param {number} days_before */
 export function day_of(at_ms, days_before = 0) {
   const at = new Date(at_ms);
@@ -92,13 +98,14 @@ export function day_text(day) {
 export const short_day = day => (IS_CHINESE ? day.slice(5) : DAY.format(new Date(`${day}T12:00`)));
 /** A time that can be read on paper, anywhere and years later. @param {number} at_ms */
 export const timestamp = at_ms => `${day_of(at_ms)} ${TIME.format(at_ms)} UTC${offset_text(-new Date(at_ms).getTimezoneOffset())}`;
-/** Day and time, with the year unless it is this one. @param {number} at_ms */
-export const moment = at_ms =>
-  `${(new Date(at_ms).getFullYear() === new Date().getFullYear() ? DAY : DATE).format(at_ms)}${BEFORE_TIME}${TIME.format(at_ms)}`;
+/** The day before a time, with the year unless it is this one. @param {number} at_ms */
+const day_prefix = at_ms => (new Date(at_ms).getFullYear() === new Date().getFullYear() ? DAY : DATE).format(at_ms) + BEFORE_TIME;
+/** Day and time. @param {number} at_ms */
+export const moment = at_ms => day_prefix(at_ms) + TIME.format(at_ms);
 /** The time, with its day unless that is today. @param {number} at_ms */
 export const clock = at_ms => (day_of(at_ms) === day_of(Date.now()) ? TIME.format(at_ms) : moment(at_ms));
 /** As `clock`, without seconds. @param {number} at_ms */
-export const minute = at_ms => `${day_of(at_ms) === day_of(Date.now()) ? "" : DAY.format(at_ms) + BEFORE_TIME}${MINUTE.format(at_ms)}`;
+export const minute = at_ms => `${day_of(at_ms) === day_of(Date.now()) ? "" : day_prefix(at_ms)}${MINUTE.format(at_ms)}`;
 
 /** An offset from UTC as `+08:00`. @param {number} minutes */
 export function offset_text(minutes) {

@@ -85,6 +85,7 @@ fn an_approved_mistake_fails_the_test_and_shows_on_the_merchants_page() {
 #[ignore = "needs Chromium: .ci/run tests"]
 fn one_operator_adds_a_service_account_to_an_unused_account() {
     const WARNING: &str = "cannot be paid inside WeChat";
+    const STOPS: &str = "Payments inside WeChat stop";
     let deployment = Deployment::init(1);
     let wallet = configure(&deployment, "code");
     deployment.write("link.key", &"5a".repeat(32));
@@ -133,7 +134,15 @@ fn one_operator_adds_a_service_account_to_an_unused_account() {
     page.visit("merchant?mch=tea");
     page.click("Enter keys: WeChat Pay");
     page.choose("wechatpay.stored_secret", "delete");
+    page.click("Review");
+    page.shows("dialog .told", STOPS);
     page.confirm("Save", "A second operator must approve");
+    page.shows(ACCOUNTS, &format!("Stored AppSecret of {appid}"));
+    page.log_in(&deployment.login_link("admin-2"));
+    page.visit("merchant?mch=tea");
+    page.click("Approve");
+    page.shows("dialog", STOPS);
+    page.confirm("Approve", STOPS);
 }
 
 fn configure(deployment: &Deployment, barcodes: &str) -> Wallet {
@@ -195,10 +204,12 @@ fn onboard(page: &mut Browser, deployment: &Deployment, wallet: &Wallet) {
 fn propose_in_two_steps(page: &mut Browser, deployment: &Deployment) {
     page.click("Enter keys: WeChat Pay");
     page.fill("wechatpay.api_v2_key", deployment.read("channels/apiclient_apiv2.key").trim());
+    page.click("Review");
     page.confirm("Save", "A second operator must approve");
     page.shows(ACCOUNTS, "Proposed by admin");
     page.click("Enter keys: WeChat Pay");
     page.fill("wechatpay.appid", "wxmistyped");
+    page.click("Review");
     page.confirm("Save", "A second operator must approve");
     wait_until("the console's site has the second proposal", || {
         done(&deployment.admin_line("keys waiting")).contains("wxmistyped")

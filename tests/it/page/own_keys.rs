@@ -140,6 +140,7 @@ fn onboard(page: &mut Browser, deployment: &Deployment, [wechat, alipay]: &[Wall
 /// WeChat Pay's new key takes over at once. Alipay does not know its new one yet.
 fn rotate(page: &mut Browser, deployment: &Deployment, [second, first]: &[Tab; 2]) {
     let approve = |page: &mut Browser, change: &str, outcome: &str| {
+        page.click("Review");
         page.confirm("Save", "A second operator must approve");
         page.switch_to(second);
         page.visit("decide");

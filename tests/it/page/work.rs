@@ -133,6 +133,7 @@ fn a_rate_is_raised_for_an_hour(desk: &mut Desk) {
     desk.visit("merchant?mch=M000002");
     desk.page.click("Change: Payments per minute");
     desk.page.fill("value", "7654321");
+    desk.page.choose("span", "3600000");
     desk.outlast_polling();
     desk.page.click("Review");
     desk.page.shows("dialog", "to 7,654,321 immediately. After 1 hour");

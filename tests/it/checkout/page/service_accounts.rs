@@ -39,13 +39,15 @@ fn the_form_keeps_shows_and_deletes_a_secrets_pair() {
     };
     edit(&mut it);
     it.browser.fill("wechatpay.appids.page", MINI_PROGRAM);
+    it.browser.click("Review");
     it.browser.confirm("Save", "has accepted the new keys");
 
-    // The form sends `appids.page` with a new secret too.
+    // A new secret stays with its appid, although another is first in `appids.page`.
     it.browser.visit("merchants");
     edit(&mut it);
     it.browser.fill("wechatpay.app_secret", SECRET);
     it.save_screenshot("secret-pair");
+    it.browser.click("Review");
     it.browser.confirm("Save", "has accepted the new keys");
     let settings = it.world.keys()["current"]["settings"].take();
     assert!(settings["app_secret_appid"] == APPID && settings["appids.page"] == MINI_PROGRAM);
@@ -58,6 +60,7 @@ fn the_form_keeps_shows_and_deletes_a_secrets_pair() {
     it.browser.switch_to(&console);
     edit(&mut it);
     it.browser.choose("wechatpay.stored_secret", "delete");
+    it.browser.click("Review");
     it.browser.confirm("Save", "has accepted the new keys");
     assert!(!it.world.keys()["current"].to_string().contains("app_secret"));
     it.assert_no_errors();
@@ -124,6 +127,7 @@ fn the_console_warns_and_takes_the_secret(it: &mut Fixture) {
     page.value("document.querySelectorAll('dialog details').forEach(it => it.open = true)");
     page.fill("wechatpay.app_secret", SECRET);
     page.attach("wechatpay.verification_file", &deployment.file(&format!("MP_verify_{TOKEN}.txt")));
+    page.click("Review");
     page.click("Save");
     wait_until("the secret is in use", || !it.world.new_code(SHOP).0.contains(WARNING));
     assert!(!it.browser.text("body").contains(SECRET));

@@ -1,7 +1,7 @@
 // The staff list: roles, passkeys, and who is disabled.
 
 import { html, nothing } from "./lit-html.js";
-import { get, post, session, watch } from "./api.js";
+import { Failure, get, post, session, watch } from "./api.js";
 import { ask } from "./dialog.js";
 import { decimal, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
@@ -39,10 +39,21 @@ function consequence(person, { people, enforced }) {
   return text ? notice("wait", text) : nothing;
 }
 
-/** The site responds to a mismatched confirmation as to a first proposal. @param {{ name: string } & Record<string, unknown>} change @returns {Promise<Outcome>} */
-async function submit(change) {
+/** @param {Partial<Person>} [person] */
+const grants = ({ role, refund_limits, is_unlisted } = {}) => (role && !is_unlisted ? JSON.stringify([role, refund_limits]) : "");
+
+/**
+ * The site responds to a mismatched confirmation as to a first proposal.
+ * @param {{ name: string } & Record<string, unknown>} change @param {Partial<Person>} [shown] The entry that the form began with.
+ * @returns {Promise<Outcome>}
+ */
+async function submit(change, shown) {
   /** @type {List} */
-  const { proposals } = await get("/v1/staff");
+  const { people, proposals } = await get("/v1/staff");
+  // A role, its limits and a new passkey are approved as a whole, so a colleague's change cannot be merged.
+  if (shown && grants(shown) !== grants(people.find(({ name }) => name === change.name))) {
+    throw new Failure("input", t("{name} has a role or limits that this form does not show. Close it, and change that entry in the list.", { name: change.name }));
+  }
   const earlier = proposals.find(({ name, operator }) => name === change.name && operator !== session()?.name);
   const response = await post("/v1/staff", change);
   if (!earlier || !response.pending) return approval(response);
@@ -66,7 +77,8 @@ function limits_of(values) {
 }
 
 /** @param {Partial<Person>} person @param {() => void} after @param {unknown} caution Shown before a demotion. */
-function edit({ name, role: old_role = "viewer", refund_limits = {} }, after, caution = nothing) {
+function edit(person, after, caution = nothing) {
+  const { name, role: old_role = "viewer", refund_limits = {} } = person;
   ask({
     title: name ? t("Role and passkey of {name}", { name }) : t("Add a person"),
     body: ({ role = old_role }) => html`${name ? nothing : field(t("Login name"), "person", { required: true, max: 32 })}
@@ -75,7 +87,7 @@ function edit({ name, role: old_role = "viewer", refund_limits = {} }, after, ca
       <div>${field(t("Public key of a new passkey (optional)"), "key", { hint: "pk1." })}
         ${aside(t("Get it from its owner, never from the other operator. They create it on the login page."))}</div>`,
     action: t("Submit"),
-    run: values => submit({ name: name ?? values.person.toLowerCase(), role: values.role, refund_limits: limits_of(values), add_key: values.key || undefined }),
+    run: values => submit({ name: name ?? values.person.toLowerCase(), role: values.role, refund_limits: limits_of(values), add_key: values.key || undefined }, person),
     after,
   });
 }

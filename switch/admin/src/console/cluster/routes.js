@@ -98,7 +98,7 @@ function drain({ rules, channels }, { number, name, drained, last_of }, after) {
       : html`<p>${t("The channel receives no new payments until it is undrained. Open payments and refunds are not affected.")}</p>
         <ul>${rules.filter(rule => rule.channels.some(of => of.number === number)).map(effect)}</ul>
         <p>${t("To drain it only for maintenance, enter the times ({zone}).", { zone: ZONE })}</p>
-        ${field(t("Starts"), "from", { type: "datetime-local" })}${field(t("Ends"), "until", { type: "datetime-local", required: !!from })}`),
+        ${field(t("Starts (now if empty)"), "from", { type: "datetime-local" })}${field(t("Ends"), "until", { type: "datetime-local", required: !!from })}`),
     action: was_drained ? t("Undrain {name}", { name }) : t("Drain {name}", { name }),
     is_grave: !was_drained,
     run: ({ from, until }) => send(number, !was_drained, from || until ? [{ since_ms: from ? Date.parse(from) : Date.now(), until_ms: Date.parse(until) }] : undefined),

@@ -4,7 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { get, post, session, watch } from "./api.js";
 import { ask } from "./dialog.js";
 import { minute } from "./format.js";
-import { assign, has_keys, key_owner, new_key_fields, takes_keys } from "./key_form.js";
+import { IGNORED, assign, has_keys, key_owner, new_key_fields, takes_keys } from "./key_form.js";
 import { account_name, key_state, load_keys, waiting_keys } from "./keys.js";
 import { t } from "./language.js";
 import { channels } from "./live.js";
@@ -20,7 +20,7 @@ import { SERVICES, set_name } from "./words.js";
  * @typedef {Target & { old: string }} AccountChange
  * @typedef {{ mcc: string, store_name: string, store_address: string }} Profile
  * @typedef {{ service: string, account: string, has_channel: boolean, is_default: boolean, is_lost?: boolean, shared_with: string[], missing_appid?: string, lacks_v2_key?: boolean, needs_receivers?: boolean, still_queried?: string[],
- *   is_global?: boolean, profile?: Profile }} Effect
+ *   is_global?: boolean, profile?: Profile, ignores_keys?: boolean }} Effect
  * @typedef {AccountChange & { operator: string, effects?: Effect[], until_ms?: number, expired?: boolean }} Proposal
  * @typedef {{ items: Proposal[][], keys: Keys[], more: boolean, silent: { site: number }[] }} Proposals Each item has one proposal, or a default account's for each shard.
  */
@@ -62,13 +62,14 @@ function profile_warning(account, profile) {
 const lost_warning = set => t("Warning: the merchant needs its own account at {service}, because it has one at another wallet.", { service: set_name(set) });
 
 /** @param {Effect} effect @param {Query} form The values of a form, which may bring keys. */
-export function describe_effect({ service: set, account, has_channel, is_default, is_lost, shared_with, missing_appid: appid, lacks_v2_key, needs_receivers, still_queried = [], is_global, profile: stored }, form = {}) {
+export function describe_effect({ service: set, account, has_channel, is_default, is_lost, shared_with, missing_appid: appid, lacks_v2_key, needs_receivers, still_queried = [], is_global, profile: stored, ignores_keys }, form = {}) {
   const values = { service: set_name(set), account, merchants: shared_with.map(merchant_label).join(", ") };
   const result = account ? t("New payments at {service} will go to {account}.", values) : t("No account will take new payments at {service}.", values);
   // A named set without an account of its own takes that of its kind.
   const entered = (/** @type {string} */ name) => form[`${set}.${name}`] ?? form[`${set.split(":")[0]}.${name}`] ?? "";
   const profile = form[`${set}.mcc`] ? entered_profile(set, form) : stored;
   const warnings = [
+    ignores_keys && IGNORED,
     account && (is_global || entered("global")) && profile_warning(account, profile),
     !has_channel && t("Warning: no channel uses the accounts of {service}.", values),
     is_lost && lost_warning(set),
@@ -89,11 +90,12 @@ function describe({ mch, service, old, account }, effects = [], form) {
   return html`${t("{service} changes from {from} to {to}.", { service: set_name(service), from, to })}${effects.map(it => describe_effect(it, form))}`;
 }
 
-/** The changed set comes first. @param {Target} change */
-export async function load_effects(change) {
+/** The changed set comes first. @param {Target} change @param {Query} form */
+export async function load_effects(change, form = {}) {
   /** @type {Effect[]} */
   const effects = await get("/v1/account/effects", target(change));
   for (const [id, name] of await merchant_names(effects.flatMap(it => it.shared_with))) remember({ id, name });
+  if (has_keys(change.service, form)) effects[0].ignores_keys = (await load_keys(change)).in_file;
   return effects;
 }
 
@@ -109,7 +111,7 @@ function change_account({ id: mch, accounts }, needs_approval, after) {
     body: ({ service = PROVIDERS[0].kind, account, ...values }) => html`${select(t("Provider"), "service", sets().map(it => [it, set_name(it)]))}
       ${field(t("New account; empty to remove it"), "account", { hint: account_hint(service) })}${authorisation_field(service, account)}
       ${sets().map(set => (account && set === service ? [new_key_fields(set, account, values), profile_fields(set, account, values)] : nothing))}`,
-    preview: async values => describe(request(values), await load_effects(request(values)), values),
+    preview: async values => describe(request(values), await load_effects(request(values), values), values),
     action: needs_approval ? t("Propose") : t("Change the account"),
     is_grave: true,
     run: async values => {

@@ -4,7 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
 import { Failure, get, post, site_now, watch } from "./api.js";
 import { ask } from "./dialog.js";
-import { count, minute, money, parse_amount } from "./format.js";
+import { count, maximum_label, minute, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
 import { merchant_label } from "./names.js";
 import { Download, aside, badge, card, change_button, currency_field, field, heading, items, loaded, posted, print_button, select, written } from "./parts.js";
@@ -25,10 +25,10 @@ function created(mch, { code, without_oauth }) {
   return [without_oauth ? "wait" : "good", html`<span>${text}</span>${print_link(mch, code)}`];
 }
 
-/** @param {Query} values @param {string} currency */
-const form = ({ kind }, currency) => html`${field(t("Store"), "store", { required: true, max: 32 })}
+/** @param {string} currency @param {Query} values */
+const form = (currency, { kind, currency: chosen = currency }) => html`${field(t("Store"), "store", { required: true, max: 32 })}
   ${select(t("Amount"), "kind", [["max_amount", t("Entered by the payer")], ["amount", t("Fixed")]])}
-  <div class="fields">${field(kind === "amount" ? t("Fixed amount") : t("Maximum (optional)"), "amount", { required: kind === "amount", mode: "decimal" })}
+  <div class="fields">${field(kind === "amount" ? t("Fixed amount") : maximum_label(chosen.toUpperCase()), "amount", { required: kind === "amount", mode: "decimal" })}
     ${currency_field(currency)}</div>
   ${field(t("Tags"), "tags", { hint: "table=7, floor=2" })}`;
 
@@ -42,7 +42,7 @@ const parse_tags = text => Object.fromEntries(text.split(/[,，]/).map(pair => {
 /** @param {string} mch @param {string} suggested @param {() => void} after */
 const create = (mch, suggested, after) => ask({
   title: t("New collection code for {mch}", { mch: merchant_label(mch) }),
-  body: values => form(values, suggested),
+  body: values => form(suggested, values),
   action: t("Create"),
   run: async ({ store, kind, amount, currency: code, tags }) => {
     const currency = code.toUpperCase(), minor = amount ? parse_amount(amount, currency) : undefined;

@@ -34,6 +34,10 @@ const MODES = {
   alipay: { key: ["alipay_key"], certificates: ["certificate", "alipay_certificate", "root"] },
 };
 
+/** The fields that are not secret. */
+const SETTINGS = /^(appid|appids\.\w+|app_secret_appid|public_key_id|global|seller_id|qr_product_code|service_provider)$/;
+export const IGNORED = t("A keys file at the sites has this account. Keys and settings entered here are ignored until it is removed from that file.");
+
 const kind_of = (/** @type {string} */ set) => set.split(":")[0];
 /** @param {string} set */
 export const takes_keys = set => kind_of(set) in LABELS;
@@ -47,6 +51,25 @@ export const base_version = ({ proposed, pending, current }) => (proposed?.opera
 
 /** The appid that gets an AppSecret if none is named, as at the site. @param {Query} settings */
 const page_appid = (settings, prefix = "") => (settings[`${prefix}appids.page`] || settings[`${prefix}appid`] || "").split(",")[0].trim();
+
+/** The appid of a version's AppSecret, if it has one. @param {Version | null} version */
+export const secret_appid = version => (version?.fingerprints.app_secret ? version.settings.app_secret_appid ?? page_appid(version.settings) : "");
+/** @param {Version | null} version @returns {Query} */
+export const fields_of = version => ({ ...version?.fingerprints, ...version?.settings });
+/** @param {string} set @param {Version | null} stored */
+const mode_of = (set, stored) => (!stored || MODES[kind_of(set)].key[0] in stored.fingerprints ? "key" : "certificates");
+
+/** Warns if these fields, in place of those in use, leave WeChat no way to identify payers. No probe notices that. @param {Keys} keys @param {Query} next */
+export function sign_in_loss({ current, in_file, default_appid = "", checkout_appid: appid }, next) {
+  if (!current || in_file || appid === undefined) return "";
+  const works = (/** @type {Query} */ it) => it.app_secret || (appid && (it["appids.page"] || it.appid || default_appid).split(",").some(own => own.trim() === appid));
+  return works(fields_of(current)) && !works(next)
+    ? t("Payments inside WeChat stop for all merchants of this account. They need an AppSecret, or the checkout's appid {appid} among the appids of JSAPI.", { appid }) : "";
+}
+
+/** One line for each field that changes. @param {string} set @param {Query} from @param {Query} changes */
+export const change_lines = (set, from, changes) => Object.entries(changes).filter(([name, value]) => value !== (from[name] ?? "")).map(([name, value]) =>
+  html`${key_label(set, name)}: ${SETTINGS.test(name) ? `${from[name] ?? "–"} → ${value || "–"}` : value ? t("changed") : t("removed")}<br>`);
 
 /** The texts and files in a field of the open form. @param {string} set @param {string} name */
 const given = (set, name) => form_data().getAll(`${set}.${name}`).filter(it => (it instanceof File ? it.name : it.trim()));
@@ -65,8 +88,8 @@ export function new_key_fields(set, account, values) {
 }
 
 /** @param {string} set @param {Query} values @param {Version | null} stored The version that is changed. */
-export function key_fields(set, values, stored, required = !stored) {
-  const kind = kind_of(set), first_mode = !stored || MODES[kind].key[0] in stored.fingerprints ? "key" : "certificates";
+export function key_fields(set, values, stored, required = !stored, default_appid = "") {
+  const kind = kind_of(set), first_mode = mode_of(set, stored), paired = secret_appid(stored);
   const mode = values[`${set}.mode`] ?? first_mode;
   const input = (/** @type {string} */ name, /** @type {Parameters<typeof field>[2]} */ options = {}) =>
     field(key_label(set, name), `${set}.${name}`, { value: stored?.settings[name], ...options });
@@ -74,19 +97,18 @@ export function key_fields(set, values, stored, required = !stored) {
   const file_or_text = (/** @type {string} */ name) =>
     html`<div class="pair">${input(name, { type: "file" })}<div class="masked">${field(t("or paste it"), `${set}.${name}`)}</div></div>`;
   const choice = (/** @type {string} */ name, /** @type {[string, string][]} */ options) => select(key_label(set, name), `${set}.${name}`, options, stored?.settings[name]);
-  const secret_appid = stored?.fingerprints.app_secret ? stored.settings.app_secret_appid ?? page_appid(stored.settings) : undefined;
   const secret = () => html`<div class="pair"><div class="masked">${input("app_secret")}</div>
-    ${input("app_secret_appid", { value: secret_appid, hint: page_appid(values, `${set}.`) || page_appid(stored?.settings ?? {}) })}</div>`;
+    ${input("app_secret_appid", { value: paired, hint: page_appid(values, `${set}.`) || page_appid(stored?.settings ?? {}) })}</div>`;
   const wechatpay = () => html`<div class="pair">${file("certificate")}${file("key")}</div>
     <div class="pair masked">${input("api_key", { required })}${input("api_v2_key")}</div>
     ${mode === "key" ? html`<div class="pair">${file("public_key")}${input("public_key_id", { required: required || !!stored, hint: "PUB_KEY_ID_…" })}</div>` : nothing}
-    <div class="pair">${input("appid", { hint: t("The channel's setting") })}
+    <div class="pair">${input("appid", { hint: default_appid || t("The channel's setting") })}
       ${choice("global", [["", t("Mainland China")], ["true", t("Abroad (global API)")]])}</div>
     <details><summary>${t("Other appids, separated by commas")}</summary>
       <div class="pair">${["page", "app", "h5", "qr", "code"].map(way => input(`appids.${way}`))}</div></details>
-    <details ?open=${!!secret_appid}><summary>${t("The merchant's own service account")}</summary>
+    <details ?open=${!!paired}><summary>${t("The merchant's own service account")}</summary>
       ${aside(t("Needed inside WeChat if the merchant cannot bind the platform's appid. The secret stays with the appid beside it, even if the other appids change."))}
-      ${secret_appid ? select(t("Stored AppSecret of {appid}", { appid: secret_appid }), `${set}.stored_secret`, [["", t("Keep or replace it")], ["delete", t("Delete it")]]) : nothing}
+      ${paired ? select(t("Stored AppSecret of {appid}", { appid: paired }), `${set}.stored_secret`, [["", t("Keep or replace it")], ["delete", t("Delete it")]]) : nothing}
       ${values[`${set}.stored_secret`] ? nothing : secret()}${input("verification_file", { type: "file" })}</details>`;
   const alipay = () => html`${file_or_text("key")}${mode === "key" ? file_or_text("alipay_key") : MODES.alipay.certificates.map(file)}
     <div class="pair">${input("seller_id", { hint: "2088…" })}
@@ -121,21 +143,32 @@ async function text_of(set, name, file) {
   return new TextDecoder(bytes[0] === 0xff ? "utf-16le" : bytes[0] === 0xfe ? "utf-16be" : "utf-8").decode(bytes);
 }
 
-/** An empty key is left out, which keeps it. An empty text deletes a field. @param {string} set @param {Query} shown The settings that the form began with. */
-async function entered(set, shown) {
-  const kind = kind_of(set), unused = MODES[kind][form_data().get(`${set}.mode`) === "key" ? "certificates" : "key"];
+/**
+ * The fields that differ from those shown, so that a colleague's change to the others stays. An empty key is left out, which keeps it.
+ * An empty text deletes a field.
+ * @param {string} set @param {Query} shown @param {string} [shown_mode]
+ */
+async function entered(set, shown, shown_mode) {
+  const kind = kind_of(set), mode = form_data().get(`${set}.mode`), unused = mode === shown_mode ? [] : MODES[kind][mode === "key" ? "certificates" : "key"];
   /** @type {Query} */
   const fields = {};
   for (const name of Object.keys(LABELS[kind])) {
     const [value = "", other] = given(set, name);
     if (other) throw rejected(set, `${name}: ${t("choose a file or paste the key, not both")}`);
-    if (value || name in shown || unused.includes(name)) fields[name] = value instanceof File ? await text_of(set, name, value) : value.trim();
+    const text = value instanceof File ? await text_of(set, name, value) : value.trim();
+    if (text !== (shown[name] ?? "") || unused.includes(name)) fields[name] = text;
   }
   if (given(set, "stored_secret").length) fields.app_secret = "";
-  // The leader may run a version that rejects this field, so it is omitted where it says nothing new.
-  if (!shown.app_secret_appid && fields.app_secret_appid === page_appid(fields.app_secret ? fields : shown)) delete fields.app_secret_appid;
+  // A secret goes with the appid beside it, which the site cannot infer from the changed fields alone.
+  const [named, page, usual] = ["app_secret_appid", "appids.page", "appid"].map(name => `${given(set, name)[0] ?? ""}`);
+  const pair = named.trim() || page_appid({ "appids.page": page, appid: usual });
+  if (fields.app_secret && pair !== page_appid(fields)) fields.app_secret_appid = pair;
   return fields;
 }
+
+/** What the open form changes of the version that it began with. @param {string} set @param {Version | null} stored */
+export const changed_fields = (set, stored) =>
+  entered(set, { ...stored?.settings, app_secret_appid: secret_appid(stored) }, stored ? mode_of(set, stored) : undefined);
 
 /** Waits until the provider has accepted or rejected a version. @param {Account} account @param {string} version @returns {Promise<Keys>} */
 export async function probed(account, version) {
@@ -148,8 +181,8 @@ export async function probed(account, version) {
   }
 }
 
-/** Stores the open form's keys. @param {Account} account @param {Query} shown @returns {Promise<{ pending: boolean, version: string }>} */
-export const send_keys = async (account, shown) => post("/v1/account/keys", { ...key_owner(account), fields: await entered(account.service, shown) })
+/** @param {Account} account @param {Query} fields @returns {Promise<{ pending: boolean, version: string }>} */
+export const send_keys = (account, fields) => post("/v1/account/keys", { ...key_owner(account), fields })
   .catch(failure => Promise.reject(failure.code === "bad_request" ? rejected_by_site(account.service, failure) : failure));
 
 /**
@@ -161,7 +194,7 @@ export async function install_keys(account, sent) {
   const before = await get("/v1/account/keys", key_owner(account));
   // A correction can clear what an earlier attempt has set, but nothing that other merchants use.
   const newest = base_version(before), is_correction = newest && (!before.current || sent.has(newest.version));
-  const { pending, version } = await send_keys(account, is_correction ? { ...newest.settings, ...newest.fingerprints } : {});
+  const { pending, version } = await send_keys(account, await entered(account.service, is_correction ? fields_of(newest) : {}));
   if (!before.current || is_correction) sent.add(version);
   if (pending) throw rejected(account.service, t("a second operator must approve these keys under “To decide”. Then submit this form again."));
   const { current, problems, in_file } = await probed(account, version);

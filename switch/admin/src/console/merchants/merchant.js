@@ -11,7 +11,7 @@ import { count, minute, moment, money, number, parse_amount, percent, sentence, 
 import { by_code, rich, t } from "./language.js";
 import { links_card } from "./links.js";
 import { merchant_label, remember } from "./names.js";
-import { aside, card, change_button, empty, facts, field, heading, loaded, meter, notice, posted, select, state, succeeded, table, translated, written } from "./parts.js";
+import { aside, card, change_button, edited, empty, facts, field, heading, loaded, meter, notice, posted, select, state, succeeded, table, translated, written } from "./parts.js";
 import { PROVIDERS } from "./providers.js";
 import { external_events_card } from "./returned.js";
 import { WATCHER, risk_card } from "./risk.js";
@@ -69,7 +69,7 @@ function change_limit(merchant, row, after) {
     body: values => html`<p>${rich("{limit}: now {value}.", { limit: limit_name(row), value: html`<b>${current(row)}</b>` })}</p>
       ${field(label(chosen(values)), "value", { required: true, mode: "decimal" })}
       ${takes_currency ? field(t("Only in this currency (optional)"), "currency", { hint: "HKD", max: 3 }) : nothing}
-      ${select(t("Valid for"), "span", [...DURATIONS, ["0", t("Indefinitely")]], "3600000")}`,
+      ${select(t("Valid for"), "span", [["0", t("Indefinitely")], ...DURATIONS])}`,
     preview: async values => {
       const limit = chosen(values), now = current(limit), span = DURATIONS.find(([ms]) => ms === values.span)?.[1];
       const change = t("“{limit}” changes from {now} to {next} immediately.", { limit: limit_name(limit), now, next: limit_text(limit, limit_request(merchant, limit, values).wanted) });
@@ -124,11 +124,11 @@ function use_today({ today, day_ends_ms }) {
 }
 
 /** @param {Merchant} merchant @param {() => void} after */
-const rename = ({ id, name }, after) => ask({
+const rename = ({ id, name = "" }, after) => ask({
   title: t("Rename merchant {id}", { id }),
   body: () => field(t("Name that payers see"), "name", { value: name, max: 64 }),
   action: t("Save"),
-  run: ({ name }) => posted("/v1/merchant/name", { mch: id, name }),
+  run: values => posted("/v1/merchant/name", { mch: id, name: edited(values.name, name) }),
   after,
 });
 

@@ -29,7 +29,7 @@ const merchant_table = merchants => table([
 /** @param {Visit} visit @returns {Page} */
 export function open({ query, signal }) {
   const { part, status, after } = query;
-  /** @type {Watched<{ merchants: Merchant[], total: number, next?: string }>} */
+  /** @type {Watched<{ merchants: Merchant[], total: number, next?: string, utc_offset?: string }>} */
   const list = watch(signal, async () => {
     const page = await get("/v1/merchants", { q: part, status, after, limit: PAGE_LINES }, signal);
     page.merchants.forEach(remember);
@@ -40,7 +40,7 @@ export function open({ query, signal }) {
   const none = () => (part || status || after ? empty(t("No merchant matches"), html`<a href=${address("merchants")}>${t("Show all")}</a>`)
     : empty(t("There are no merchants yet"), t("An operator can create the first one here.")));
   const policy = policy_card(signal);
-  const create = html`<button class="main" @click=${() => create_merchant(list.reload)}>${t("New merchant")}</button>`;
+  const create = html`<button class="main" @click=${() => create_merchant(list.reload, list.value?.utc_offset)}>${t("New merchant")}</button>`;
   const view = () => html`${heading(t("Merchants"), may_change() ? create : nothing)}
     ${filter_form("merchants", html`
       ${field(t("Name, ID or account"), "part", { value: part })}${select(t("Status"), "status", [["", t("Any")], ...statuses], status)}<button>${t("Search")}</button>`)}

@@ -15,10 +15,10 @@ import { set_name } from "./words.js";
 const WALLETS = PROVIDERS.filter(it => it.is_wallet).map(it => it.kind);
 const token_name = (/** @type {string} */ set) => set.replace(/^[^:]*/, "app_auth_token");
 
-/** @param {Query} values */
-const form = values => html`${field(t("Name that payers see"), "name", { required: true, max: 64 })}
+/** @param {Query} values @param {string | undefined} offset The cluster's. */
+const form = (values, offset) => html`${field(t("Name that payers see"), "name", { required: true, max: 64 })}
   <div class="fields">${field(t("Merchant ID"), "merchant", { required: true, max: 32 })}
-    ${zone_field({ hint: t("Same as the cluster") })}</div>
+    ${zone_field({ hint: offset ? t("{value} if empty", { value: offset }) : t("Same as the cluster") })}</div>
   ${field(t("Webhook URL (optional)"), "url", { type: "url", hint: "https://" })}
   <fieldset><legend>${t("Receiving accounts (optional)")}</legend>
     ${with_sets(WALLETS).map(set => html`${field(set_name(set), set, { hint: account_hint(set), required: has_keys(set, values) })}${authorisation_field(set, values[set], token_name(set))}
@@ -28,7 +28,7 @@ const form = values => html`${field(t("Name that payers see"), "name", { require
 async function summary(values) {
   const { merchant: id, name } = values;
   if (!/^[\w-]+$/.test(id)) throw new Failure("input", t("You choose this ID; it is not the provider's. It has only Latin letters, digits, hyphens and underscores")).at("merchant");
-  const effects = await Promise.all(with_sets(WALLETS).filter(set => values[set]).map(service => load_effects({ mch: id, service, account: values[service] })));
+  const effects = await Promise.all(with_sets(WALLETS).filter(set => values[set]).map(service => load_effects({ mch: id, service, account: values[service] }, values)));
   const by_set = new Map(effects.flatMap(all => all.filter((it, at) => !at || !values[it.service])).map(it => [it.service, describe_effect(it, values)]));
   return html`${rich("“{name}” will be created as {id}. The ID cannot be changed later.", { id, name: written(name) })}
     ${by_set.size ? nothing
@@ -44,10 +44,10 @@ function request(values) {
   return { id, name, accounts, webhook: url ? { url } : undefined, limits: { utc_offset } };
 }
 
-/** @param {() => void} after */
-export const create_merchant = (after, set_up = account_setup()) => ask({
+/** @param {() => void} after @param {string} [offset] */
+export const create_merchant = (after, offset, set_up = account_setup()) => ask({
   title: t("New merchant"),
-  body: form,
+  body: values => form(values, offset),
   preview: summary,
   action: t("Create the merchant"),
   run: async values => {

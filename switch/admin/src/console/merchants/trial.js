@@ -3,7 +3,7 @@
 import { html, nothing } from "./lit-html.js";
 import { Failure, get, post } from "./api.js";
 import { sentence } from "./format.js";
-import { install_keys, key_label, key_owner } from "./key_form.js";
+import { IGNORED, install_keys, key_label, key_owner } from "./key_form.js";
 import { by_code, t } from "./language.js";
 import { aside, badge, explained, notice, translated } from "./parts.js";
 import { set_name } from "./words.js";
@@ -11,7 +11,7 @@ import { set_name } from "./words.js";
 /** @import { Account, Keys } from "./keys.js" */
 /** @typedef {{ channel: string, checks: { check: string, verdict: string, text: string, details: string[] }[] }} Trial */
 /** @typedef {Account & { app_auth_token?: string }} Tested */
-/** @typedef {{ failures: { check: string, why: string }[], report: unknown }} Result Each channel's first failure. One without `check` kept the test from running. */
+/** @typedef {{ failures: { check: string, why: string }[], report: unknown, warning?: string }} Result Each channel's first failure. One without `check` kept the test from running. */
 
 /** @type {Record<string, [string, Tone]>} */
 const VERDICTS = { passed: [t("Passed"), "good"], failed: [t("Failed"), "bad"], "not tried": [t("Not tried"), "soft"] };
@@ -20,10 +20,11 @@ const VERDICTS = { passed: [t("Passed"), "good"], failed: [t("Failed"), "bad"], 
 export const v2_warning = account => t("Warning: {account} cannot use code-v2, agreement or sign channels until its keys include the API v2 key.", { account });
 
 /** What no check can show. @param {Keys} keys @param {Trial[]} trials */
-export function key_warnings({ service, warnings, pending, current }, trials = []) {
+export function key_warnings({ service, in_file, pending, current }, trials = []) {
   const has_decrypted = !pending && trials.some(({ checks }) => checks.some(it => it.check === "callback key" && it.verdict === "passed"));
-  const names = (pending ?? current)?.unprovable.filter(name => name !== "api_key" || !has_decrypted).map(name => key_label(service, name)).join(", ");
-  const all = [...warnings, names && t("The provider cannot confirm this before a payment, so check it yourself: {names}.", { names })];
+  const version = pending ?? current;
+  const names = version?.unprovable.filter(name => name !== "api_key" || !has_decrypted).map(name => key_label(service, name)).join(", ");
+  const all = [in_file && version && !version.removes && IGNORED, names && t("The provider cannot confirm this before a payment, so check it yourself: {names}.", { names })];
   return all.filter(Boolean).map(text => notice("wait", text));
 }
 
@@ -54,8 +55,9 @@ export async function trial({ service, account, app_auth_token }) {
       const first = first_failure(checks);
       return first ? [{ check: first.check, why: by_code(`check.${first.check}`) || `At ${channel}, the check “${first.check}” fails: ${first.text}` }] : [];
     });
-    const warnings = [appid && t("Warning: {account} cannot be paid inside WeChat until appids.page lists {appid}, or it has an AppSecret.", { account, appid }), lacks_v2_key && v2_warning(account)];
-    return { failures, report: framed([channels.map(channel_result), key_warnings(keys, channels), warnings.filter(Boolean).map(text => notice("wait", text))]) };
+    const warning = appid && t("Warning: {account} cannot be paid inside WeChat until appids.page lists {appid}, or it has an AppSecret.", { account, appid });
+    const warnings = [warning, lacks_v2_key && v2_warning(account)];
+    return { failures, warning, report: framed([channels.map(channel_result), key_warnings(keys, channels), warnings.filter(Boolean).map(text => notice("wait", text))]) };
   } catch (error) {
     const failure = Failure.of(error);
     return { failures: [{ check: "", why: failure.message }], report: framed(notice("bad", explained(failure))) };

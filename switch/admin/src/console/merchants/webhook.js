@@ -6,7 +6,7 @@ import { ask } from "./dialog.js";
 import { ms, number } from "./format.js";
 import { t } from "./language.js";
 import { merchant_label } from "./names.js";
-import { aside, badge, card, change_button, facts, field, loaded, notice, order_link, posted, succeeded, table, time, written } from "./parts.js";
+import { aside, badge, card, change_button, edited, facts, field, loaded, notice, order_link, posted, succeeded, table, time, written } from "./parts.js";
 import { secrets } from "./tokens.js";
 import { word } from "./words.js";
 
@@ -79,10 +79,11 @@ export function resend_button(request, after) {
 /** @param {string} mch @param {string | undefined} url @param {() => void} after */
 const set_url = (mch, url, after) => ask({
   title: t("Webhook of {mch}", { mch: merchant_label(mch) }),
-  body: () => field(t("URL"), "url", { value: url, type: "url", hint: "https://", required: true }),
+  body: () => html`${field(t("URL"), "url", { value: url, type: "url", hint: "https://", required: true })}
+    ${url ? "" : aside(t("A merchant's first webhook also turns on events for external refunds."))}`,
   action: t("Save"),
-  run: async ({ url }) => {
-    const response = await post("/v1/merchant/webhook/set", { mch, url });
+  run: async values => {
+    const response = await post("/v1/merchant/webhook/set", { mch, url: edited(values.url, url) });
     return [...succeeded(response.done), secrets(response)];
   },
   after,

@@ -65,14 +65,32 @@ const request = ({ mch_id, out_trade_no, out_refund_no, currency }, { choice, am
 /** An acquirer knows only the ISO 8583 values. @param {InDoubt} item */
 const lookup_id = ({ number = "", card }) => (card ? html`STAN ${copyable(card.stan)} RRN ${copyable(card.rrn)} ${card.transmission_time} UTC` : copyable(number));
 
+/** An amount that is neither the provider's nor the order's may be a slip, and could then be refunded. @param {InDoubt} item @param {Query} values */
+function odd_amount({ amount: ordered, said, currency, channel_name: channel }, { amount: typed = "", confirmed }) {
+  let minor;
+  try {
+    minor = parse_amount(typed, currency);
+  } catch {
+    // The field is empty, or the review names the mistake.
+    return nothing;
+  }
+  if (minor === ordered || minor === said?.moved) return nothing;
+  const amount = money(minor, currency), reported = said?.moved ? money(said.moved, currency) : t("None");
+  // The tick holds for one amount only.
+  return html`${facts([[t("Order amount"), money(ordered, currency)], [t("Reported by the provider"), reported], [t("Your amount"), html`<b class="bad">${amount}</b>`]])}
+    <label class="choice"><input type="checkbox" name="confirmed" value=${minor} .checked=${confirmed === `${minor}`} required>
+      <span>${t("I have checked that {channel} shows {amount}", { channel, amount })}</span></label>`;
+}
+
 /** @param {InDoubt} item @param {Query} values */
-const form = (item, { choice }) => html`<p>${what_was_asked(item)} ${what_was_said(item)}</p>
+const form = (item, { choice, ...values }) => html`<p>${what_was_asked(item)} ${what_was_said(item)}</p>
   ${item.number ? html`<p>${rich("Our ID at the provider: {id}", { id: lookup_id(item) })}</p>` : nothing}
   <fieldset><legend>${t("What does {channel} show? Look it up there, and never guess.", { channel: item.channel_name })}</legend>
     ${choices(item).map(([value, text, meaning]) => html`<label class="choice"><input type="radio" name="choice" value=${value} required>
       <span>${text}<small class="aside">${meaning}</small></span></label>`)}</fieldset>
   ${choice && choice !== "--not-moved" && !item.out_refund_no
-    ? field(t("Amount in {currency}, only if the provider does not show {amount}", { currency: item.currency, amount: money(item.said?.moved ?? item.amount, item.currency) }), "amount", { mode: "decimal" }) : nothing}
+    ? [field(t("Amount in {currency}, only if the provider does not show {amount}", { currency: item.currency, amount: money(item.said?.moved ?? item.amount, item.currency) }), "amount", { mode: "decimal" }),
+      odd_amount(item, values)] : nothing}
   ${field(t("Your evidence, such as a ticket number"), "note", { required: true, max: NOTE_MAX })}`;
 
 /** @param {InDoubt} item @param {() => void} after */

@@ -49,6 +49,12 @@ export const succeeded = done => ["good", translated(by_code("done"), sentence(d
 /** Makes a change, and returns its outcome. @param {string} path @param {object} body */
 export const posted = async (path, body) => succeeded((await post(path, body)).done);
 
+/** The value of a form's only field. Sent unchanged, it could only undo a colleague's change. @param {string} value @param {string | undefined} shown */
+export function edited(value, shown) {
+  if (value === shown) throw new Failure("input", t("You have changed nothing."));
+  return value;
+}
+
 /** The content of the open dialog's form. Unlike its values, this includes files. */
 export const form_data = () => new FormData(/** @type {HTMLFormElement} */ (document.querySelector("dialog > form")));
 

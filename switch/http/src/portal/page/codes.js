@@ -4,7 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
 import { Failure, get, new_id, post, watch } from "./api.js";
 import { ask } from "./dialog.js";
-import { count } from "./format.js";
+import { count, maximum_label } from "./format.js";
 import { t } from "./language.js";
 import { IS_WECHAT, back_link, cash, loaded, typed_amount } from "./parts.js";
 import { DAY_MS, moment } from "./time.js";
@@ -33,9 +33,9 @@ function create(suggested, after) {
   }
   ask({
     title: t("New code"),
-    body: ({ kind }) => html`${field(t("Store, as customers will see it"), "store", { required: true, max: 32 })}
+    body: ({ kind, currency: chosen = suggested }) => html`${field(t("Store, as customers will see it"), "store", { required: true, max: 32 })}
       ${select(t("Amount"), "kind", [["max_amount", t("Entered by the customer")], ["amount", t("Fixed")]])}
-      ${field(kind === "amount" ? t("Fixed amount") : t("Maximum (optional)"), "amount", { required: kind === "amount", mode: "decimal" })}
+      ${field(kind === "amount" ? t("Fixed amount") : maximum_label(chosen.toUpperCase()), "amount", { required: kind === "amount", mode: "decimal" })}
       ${field(t("Currency"), "currency", { value: suggested, required: true, max: 3 })}`,
     action: t("Create"),
     run,

@@ -12,6 +12,7 @@ export const TEXTS = {
   "Fixed": "固定金额",
   "Fixed amount": "固定金额",
   "Maximum (optional)": "单笔上限（选填）",
+  "Maximum ({amount} if empty)": "单笔上限（留空则为 {amount}）",
   "Currency": "币种",
   "Create": "创建",
   "Replace the code of {store}?": "更换收款码：{store}",
