@@ -81,10 +81,32 @@ impl Browser {
             self.call(domain, json!({}));
         }
         for source in [AS_CHROME_109, LOAD_MODULE] {
-            self.call("Page.addScriptToEvaluateOnNewDocument", json!({ "source": source }));
+            self.run_first(source);
         }
         self.call("Page.navigate", json!({ "url": url }));
         tab
+    }
+
+    /// Runs a script in each later page of this tab, before the page's own.
+    pub(crate) fn run_first(&mut self, source: &str) {
+        self.call("Page.addScriptToEvaluateOnNewDocument", json!({ "source": source }));
+    }
+
+    /// Presses the middle of the first element that a selector finds, as a person would.
+    pub(crate) fn tap(&mut self, selector: &str) {
+        self.until(&format!("!!document.querySelector({selector:?})"));
+        let at = self.value(&format!(
+            "(it => {{
+                it.scrollIntoView({{ block: 'center' }});
+                const {{ x, y, width, height }} = it.getBoundingClientRect();
+                return [x + width / 2, y + height / 2];
+            }})(document.querySelector({selector:?}))"
+        ));
+        for kind in ["mousePressed", "mouseReleased"] {
+            let event =
+                json!({ "type": kind, "x": at[0], "y": at[1], "button": "left", "clickCount": 1 });
+            self.call("Input.dispatchMouseEvent", event);
+        }
     }
 
     pub(crate) fn switch_to(&mut self, Tab(session): &Tab) {

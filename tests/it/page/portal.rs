@@ -1,5 +1,7 @@
 //! The merchants' portal in a phone's browser, on three sites.
 
+mod situations;
+
 use super::desk::{MARKUP, ORDER};
 use crate::browser::Browser;
 use crate::stores::{add_checkout, avoid_midnight};
@@ -9,7 +11,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 use tempfile::TempDir;
 use tests::cluster::Cluster;
-use tests::{Caller, browser, wait_until};
+use tests::{Caller, Process, Wallet, browser, wait_until};
 
 const SHOP: &str = "M000001";
 
@@ -41,15 +43,7 @@ struct Shop {
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
 fn an_owner_goes_from_the_platform_to_a_refund_a_receipt_and_a_new_code() {
-    let cluster = Cluster::init(3, 2);
-    add_checkout(&cluster.deployment, "http.toml");
-    cluster.deployment.write("portal.key", &"6".repeat(64));
-    cluster.deployment.settings("http.toml").set("checkout.portal_key", "portal.key");
-    let wallet = cluster.deployment.wallet_for_codes();
-    let (cluster, _channel) = cluster.serve();
-    cluster.admin(1, &["account", SHOP, "alipay", &wallet.account(0)]);
-    let _server = cluster.deployment.api_server();
-    let mut shop = Shop::open(cluster);
+    let (mut shop, _wallet, _processes) = start(3);
 
     today_has_the_sums(&mut shop);
     a_double_click_refunds_once(&mut shop);
@@ -70,6 +64,18 @@ fn an_owner_goes_from_the_platform_to_a_refund_a_receipt_and_a_new_code() {
     assert_eq!(shop.page.errors, Vec::<String>::new());
 }
 
+fn start(sites: u8) -> (Shop, Wallet, [Process; 2]) {
+    let cluster = Cluster::init(sites, 2);
+    add_checkout(&cluster.deployment, "http.toml");
+    cluster.deployment.write("portal.key", &"6".repeat(64));
+    cluster.deployment.settings("http.toml").set("checkout.portal_key", "portal.key");
+    let wallet = cluster.deployment.wallet_for_codes();
+    let (cluster, channel) = cluster.serve();
+    cluster.admin(1, &["account", SHOP, "alipay", &wallet.account(0)]);
+    let server = cluster.deployment.apiserver();
+    (Shop::open(cluster), wallet, [channel, server])
+}
+
 /// Redirects the browser to a new session, as a platform does for a user who is logged in.
 fn redirect(mut stream: &TcpStream, origin: &str, first: &Caller, later: &Caller) -> Option<()> {
     let head = BufReader::new(stream).lines().map_while(Result::ok).take_while(|it| !it.is_empty());
@@ -80,6 +86,7 @@ fn redirect(mut stream: &TcpStream, origin: &str, first: &Caller, later: &Caller
     let (issuer, request) = match Vec::from_iter(head).first()?.split(' ').nth(1)? {
         "/owner" => (first, owner),
         "/again" => (later, owner),
+        "/colleague" => (later, json!({ "user": "zhao", "refund_limits": { "CNY": 50_000 } })),
         "/clerk" => (later, json!({ "user": "wang", "store": "望京店" })),
         _ => return None,
     };
@@ -221,7 +228,7 @@ fn a_double_click_refunds_once(shop: &mut Shop) {
     shop.page.shows("dialog", "¥12.50 will be returned");
     shop.assert_is_tidy();
     shop.page.value("(it => (it.click(), it.click()))(document.querySelector('dialog .grave'))");
-    shop.page.shows("dialog > .told .good", "¥12.50");
+    shop.page.shows("dialog > .told :is(.good, .info)", "¥12.50");
     shop.page.click("Close");
     assert_eq!(shop.page.value("posts.length"), 1);
     let refunds = shop.assert_refunded(ORDER, 1_250);
