@@ -29,6 +29,10 @@ pub struct Filter {
     pub moved_min: Option<i64>,
     /// The maximum amount that the provider transferred.
     pub moved_max: Option<i64>,
+    /// The requested amount, in whatever currency the record has.
+    pub amount_decimal: Option<MajorUnits>,
+    /// The amount that the provider transferred, in whatever currency the record has.
+    pub moved_decimal: Option<MajorUnits>,
     /// The channel.
     pub channel: Option<u16>,
     /// The account at the provider. A partner's also matches its sub-merchants, `PARTNER/...`.
@@ -45,7 +49,8 @@ pub struct Filter {
     pub transaction_id: Option<TransactionId>,
     /// Any of `channel_ref`, `capture_ref`, `charge_no` and `refund_no`.
     pub reference: Option<ShortText>,
-    /// An ID of any kind: those of `reference`, or an order, refund or transaction ID.
+    /// An ID of any kind: those of `reference`, or an order, refund or transaction ID. A payment
+    /// link's ID matches its tries.
     pub any_id: Option<ShortText>,
     /// The approval code or the acquirer's reference in a card's `channel_ref` or `capture_ref`. It
     /// has no index.
@@ -54,6 +59,40 @@ pub struct Filter {
     pub id_suffix: Option<ShortText>,
     /// Names of tags, each with the value that it must have.
     pub tags: Vec<(String, String)>,
+}
+
+/// An amount without a currency: `500` is both 500 JPY and 500.00 CNY.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MajorUnits {
+    /// The amount in minor units of a currency with [`Self::DECIMALS`].
+    scaled: u64,
+}
+
+impl MajorUnits {
+    /// The most decimals that any currency has.
+    const DECIMALS: usize = 4;
+
+    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+        let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+        let digits = format!("{whole}{fraction:0<width$}", width = Self::DECIMALS);
+        let is_valid = !whole.is_empty() && fraction.len() <= Self::DECIMALS;
+        let scaled = digits.parse().ok().filter(|_| is_valid);
+        scaled.map(|scaled| Self { scaled }).ok_or("expected a decimal number, such as 12.50")
+    }
+
+    fn equals_with(self, minor: i64, decimals: usize) -> bool {
+        let unit = 10_i128.pow(Self::DECIMALS.saturating_sub(decimals) as u32);
+        i128::from(minor) * unit == i128::from(self.scaled)
+    }
+
+    pub(crate) fn equals(self, minor: i64, currency: Currency) -> bool {
+        self.equals_with(minor, currency.exponent().unwrap_or(0).into())
+    }
+
+    /// Whether the amounts are equal in some currency.
+    pub(crate) fn may_equal(self, minor: i64) -> bool {
+        (0..=Self::DECIMALS).any(|decimals| self.equals_with(minor, decimals))
+    }
 }
 
 /// The states that a filter matches.
@@ -106,6 +145,8 @@ impl Filter {
             && self.amount_max.is_none_or(|max| record.amount <= max)
             && self.moved_min.is_none_or(|min| record.moved >= min)
             && self.moved_max.is_none_or(|max| record.moved <= max)
+            && self.amount_decimal.is_none_or(|it| it.equals(record.amount, record.currency))
+            && self.moved_decimal.is_none_or(|it| it.equals(record.moved, record.currency))
             && self.channel.is_none_or(|channel| record.channel == Some(channel))
             && self.account.as_deref().is_none_or(|wanted| {
                 record.account.as_deref().is_some_and(|it| is_of_account(it, wanted))
@@ -151,9 +192,16 @@ fn has_reference(record: &BookRecord, id: ShortText) -> bool {
     .contains(&Some(id))
 }
 
+/// The order IDs that the tries of a payment link with this ID would have.
+pub(crate) fn tries_of(id: ShortText) -> impl Iterator<Item = String> {
+    let ids = (1..=9).map(move |ordinal| format!("{id}*{ordinal}"));
+    ids.filter(|it| OutTradeNo::parse(it.as_bytes()).is_ok())
+}
+
 fn has_id(record: &BookRecord, id: ShortText) -> bool {
     has_reference(record, id)
         || [Some(record.out_trade_no.into()), record.out_refund_no.map(Into::into)]
             .contains(&Some(id))
+        || tries_of(id).any(|it| it == record.out_trade_no.as_str())
         || id.len() == 18 && id.as_str().parse() == Ok(record.transaction_id.as_u64())
 }

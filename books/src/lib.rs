@@ -38,7 +38,7 @@ pub use books::{Books, ListedFile, write_atomically, write_parts_atomically};
 pub use calendar::{Day, parse_time, rfc3339};
 pub use error::{Error, GROUPS_MAX};
 pub use export::{Export, spreadsheet_cell};
-pub use filter::{Filter, StateFilter};
+pub use filter::{Filter, MajorUnits, StateFilter};
 pub use growing::{FILE_RECORDS, GrowingFile};
 pub use jws::{JwsError, KeyError, KeySet, ReceiptKey};
 pub use lost::LossScope;

@@ -4,7 +4,7 @@
 
 use crate::calendar::{DAY_MS, parse_time};
 use crate::record::FromText;
-use crate::{Filter, Position, State, StateFilter, Zone, text_serde};
+use crate::{Filter, MajorUnits, Position, State, StateFilter, Zone, text_serde};
 use protocol::id::ShortText;
 use std::fmt;
 use std::str::FromStr;
@@ -333,6 +333,8 @@ impl Parameters {
             amount_max: self.take("amount_max", minor_units)?,
             moved_min: self.take("moved_min", minor_units)?,
             moved_max: self.take("moved_max", minor_units)?,
+            amount_decimal: self.take("amount_decimal", MajorUnits::parse)?,
+            moved_decimal: self.take("moved_decimal", MajorUnits::parse)?,
             channel: self
                 .take("channel", |text| text.parse().map_err(|_| "expected a channel ID"))?,
             account: self.take("account", str::parse)?,

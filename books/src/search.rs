@@ -6,7 +6,7 @@
 use crate::books::StoredFile;
 use crate::chunk::Chunk;
 use crate::column::{Cell, Column};
-use crate::filter::is_of_account;
+use crate::filter::{is_of_account, tries_of};
 use crate::format::{Cells, FileData, Needle, RowGroup, RowGroupIndex};
 use crate::{BookRecord, Error, Filter, Position, StateFilter, Tags, tags};
 use protocol::channel::is_part_of_card_ref;
@@ -104,8 +104,8 @@ impl Rows<'_> {
 pub(crate) struct Search {
     /// The filter. Its `from` and `to` may be narrowed during the search.
     pub(crate) filter: Filter,
-    /// Texts that must each appear in one of the given columns. The most selective come first.
-    texts: Vec<(&'static [Column], Needle)>,
+    /// Conditions, each met if one of its columns has its text. The most selective come first.
+    texts: Vec<Vec<(Column, Needle)>>,
     /// Whether a record that might have matched had unknown tags.
     pub(crate) tags_missing: bool,
 }
@@ -133,8 +133,13 @@ impl Search {
             (&[Column::Scene], text(filter.scene.map(|scene| scene.name()))),
             (&[Column::Method], text(filter.card_ref.map(|_| Method::Card.name()))),
         ];
-        let texts =
-            texts.into_iter().filter_map(|(columns, text)| Some((columns, Needle::new(&text?))));
+        let texts = texts.into_iter().filter_map(|(columns, text)| {
+            let text = text?;
+            let link = filter.any_id.filter(|_| columns == ID_COLUMNS);
+            let tries = link.into_iter().flat_map(tries_of);
+            let tries = tries.map(|id| (Column::OutTradeNo, Needle::new(&id)));
+            Some(columns.iter().map(|it| (*it, Needle::new(&text))).chain(tries).collect())
+        });
         Self { filter: filter.clone(), texts: texts.collect(), tags_missing: false }
     }
 
@@ -147,8 +152,8 @@ impl Search {
     /// Returns `false` if the footer shows that no record in the row group matches.
     pub(crate) fn may_match(&self, group: &RowGroupIndex) -> bool {
         self.overlaps(&group.at)
-            && self.texts.iter().all(|(columns, needle)| {
-                columns.iter().any(|column| group.may_match(*column, &needle.text))
+            && self.texts.iter().all(|either| {
+                either.iter().any(|(column, needle)| group.may_match(*column, &needle.text))
             })
     }
 
@@ -206,6 +211,20 @@ impl Search {
                 })?;
             }
         }
+        for (column, wanted) in
+            [(Column::Amount, filter.amount_decimal), (Column::Moved, filter.moved_decimal)]
+        {
+            let (Some(wanted), mut amounts) = (wanted, Vec::new()) else { continue };
+            narrow(column, &mut |it| {
+                let minor = it.integer().filter(|minor| wanted.may_equal(*minor));
+                amounts.extend(minor);
+                minor.is_some()
+            })?;
+            let mut amounts = amounts.into_iter();
+            narrow(Column::Currency, &mut |it| {
+                amounts.next().zip(it.value()).is_some_and(|(minor, it)| wanted.equals(minor, it))
+            })?;
+        }
         if !filter.tags.is_empty() {
             narrow(Column::Tags, &mut |cell| {
                 self.tags_missing |= cell == Cell::Null;
@@ -219,9 +238,11 @@ impl Search {
     /// The rows that have the wanted texts.
     fn select_in_memory(&self, chunk: &Chunk) -> Vec<usize> {
         let mut rows = Vec::from_iter(0..chunk.len());
-        for (columns, needle) in &self.texts {
-            let wanted = Cell::Text(&needle.text);
-            rows.retain(|row| columns.iter().any(|it| chunk.row(*row).cell(*it) == wanted));
+        for either in &self.texts {
+            rows.retain(|row| {
+                let row = chunk.row(*row);
+                either.iter().any(|(column, needle)| row.cell(*column) == Cell::Text(&needle.text))
+            });
         }
         rows
     }
@@ -229,21 +250,25 @@ impl Search {
     /// Returns the rows with the wanted texts, or `None` if the metadata alone rules them all out.
     fn select_by_texts(&mut self, group: &RowGroup<'_>) -> Result<Option<Vec<usize>>, Error> {
         let mut candidates = Vec::with_capacity(self.texts.len());
-        for (columns, needle) in &mut self.texts {
+        for either in &mut self.texts {
             let mut possible = Vec::new();
-            for &column in *columns {
-                possible.extend(group.may_contain(column, needle)?.then_some(column));
+            for (column, needle) in either {
+                if group.may_contain(*column, needle)? {
+                    possible.push((*column, Cell::Text(&needle.text)));
+                }
             }
             if possible.is_empty() {
                 return Ok(None);
             }
-            candidates.push((possible, Cell::Text(&needle.text)));
+            candidates.push(possible);
         }
         let mut rows = Vec::from_iter(0..group.index.rows);
-        for (columns, wanted) in candidates {
-            let columns = columns.into_iter().map(|column| group.cells(column, &rows));
+        for possible in candidates {
+            let columns = possible.iter().map(|(column, _)| group.cells(*column, &rows));
             let columns: Vec<Cells> = columns.collect::<Result<_, _>>()?;
-            retain_by_index(&mut rows, |index| columns.iter().any(|it| it.get(index) == wanted));
+            retain_by_index(&mut rows, |index| {
+                columns.iter().zip(&possible).any(|(cells, (_, text))| cells.get(index) == *text)
+            });
         }
         Ok(Some(rows))
     }

@@ -29,9 +29,12 @@ fn records() -> impl Strategy<Value = Vec<BookRecord>> {
         any::<bool>(),
     );
     let record = (select(MERCHANTS), 0..40_u64, time(), how, tags).prop_map(
-        |(merchant, n, at, (kind, amount, channel, account, euro), tags)| {
+        |(merchant, n, at, (kind, amount, channel, account, yen), tags)| {
             let scene = [Scene::Pos, Scene::App, Scene::Recurring][n as usize % 3];
-            let paid = BookRecord { scene, ..payment(merchant, n, at) };
+            let mut paid = BookRecord { scene, ..payment(merchant, n, at) };
+            if n >= 32 {
+                paid.out_trade_no = OutTradeNo::parse(format!("L*{}", n - 30).as_bytes()).unwrap();
+            }
             let back = |kind, ordinal| BookRecord { kind, ..refund(&paid, ordinal, at) };
             let (record, moved, net) = match kind {
                 0 => (
@@ -47,14 +50,14 @@ fn records() -> impl Strategy<Value = Vec<BookRecord>> {
                 1 => (BookRecord { state: State::Closed, method: Method::Card, ..paid }, amount, 0),
                 2 => (back(Kind::Refund, 1), amount, -amount),
                 3 => (BookRecord { state: State::Failed, ..back(Kind::Refund, 2) }, 0, 0),
-                4 => (back(Kind::Reversal, 100), amount, -amount * i64::from(euro)),
+                4 => (back(Kind::Reversal, 100), amount, -amount * i64::from(yen)),
                 5 => (back(Kind::Orphan, 111), amount, 0),
                 _ => (paid, amount, amount),
             };
             let tags = tags.map(|store| {
                 Tags::new(store.into_iter().flat_map(|store| [("a", "store"), ("store", store)]))
             });
-            let currency = Currency::new(if euro { *b"EUR" } else { *b"CNY" }).unwrap();
+            let currency = Currency::new(if yen { *b"JPY" } else { *b"CNY" }).unwrap();
             let account = channel.map(|_| account.into());
             BookRecord { amount, moved, net, channel, account, currency, tags, ..record }
         },
@@ -72,18 +75,21 @@ fn parameters() -> impl Strategy<Value = Vec<(String, String)>> {
         select(values).prop_map(move |value| (name.to_owned(), value.to_owned())).boxed()
     };
     let at = |name: &'static str| time().prop_map(move |at| (name.into(), at.to_string())).boxed();
-    let ids = &["order-3", "C4P01", "C5R1", "R6-1", "r-2", "101000000000000007", "none"];
+    let ids =
+        &["order-3", "C4P01", "C5R1", "R6-1", "r-2", "101000000000000007", "none", "L", "L*9"];
     let parameter = prop_oneof![
         4 => one_of("mch", MERCHANTS),
         2 => at("from"),
         2 => at("to"),
         1 => one_of("kind", &["payment", "refund", "orphan"]),
         1 => one_of("state", &["PAID", "FAILED", "SUCCESS"]),
-        1 => one_of("currency", &["CNY", "EUR"]),
+        1 => one_of("currency", &["CNY", "JPY"]),
         1 => one_of("method", &["CARD", "WALLET"]),
         2 => one_of("scene", &["RECURRING", "POS", "WEB"]),
         1 => one_of("amount_min", &["2", "3"]),
         1 => one_of("amount_max", &["3", "4"]),
+        2 => one_of("amount_decimal", &["3", "0.03", "0.3"]),
+        1 => one_of("moved_decimal", &["2.000", "0.02"]),
         1 => one_of("channel", &["2", "10"]),
         1 => one_of("account", ACCOUNTS),
         1 => one_of("out_trade_no", &["order-3", "order-30"]),
@@ -113,11 +119,19 @@ fn model_matches(record: &BookRecord, parameters: &[(String, String)]) -> bool {
             "to" => compare("at").is_lt(),
             "amount_min" => compare("amount").is_ge(),
             "amount_max" => compare("amount").is_le(),
+            "amount_decimal" | "moved_decimal" => {
+                let unit = if record["currency"] == "JPY" { 1.0 } else { 100.0 };
+                let minor = record[name.trim_end_matches("_decimal")].as_f64();
+                minor.map(|it| it / unit) == value.parse().ok()
+            }
             "channel" => compare("channel").is_eq(),
             "account" => any(&["account"], value) || any(&["account"], &format!("{value}/7")),
             "ref" => at_provider,
             "number" => {
-                at_provider || any(&["out_trade_no", "out_refund_no", "transaction_id"], value)
+                let is_try = (1..=9).any(|it| any(&["out_trade_no"], &format!("{value}*{it}")));
+                at_provider
+                    || is_try
+                    || any(&["out_trade_no", "out_refund_no", "transaction_id"], value)
             }
             "tag.store" => record["tags"]["store"] == *value,
             member => record[member] == *value,

@@ -219,6 +219,11 @@ async fn add_records(
             continue;
         }
         let by = kind_of(&record, &lookup.number);
+        // `add_tries` adds a link's tries, including the open one that the books lack.
+        let link = record.out_trade_no.as_str().rsplit_once('*').map(|(link, _)| link);
+        if by == NumberKind::ChannelRef && link == Some(lookup.number.as_str()) {
+            continue;
+        }
         let hit = match record.kind {
             Kind::Payment => Some(hit(&record, by)),
             _ => refund_hit(site, &record, by).await?,

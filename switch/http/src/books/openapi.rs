@@ -143,6 +143,8 @@ fn filters() -> Vec<Value> {
         query("amount_max", integer(), "Minor units."),
         query("moved_min", integer(), "The minimum amount paid, captured or refunded, in minor units."),
         query("moved_max", integer(), "The maximum amount paid, captured or refunded, in minor units."),
+        query("amount_decimal", text(), "The exact amount in major units of any currency: `500` matches 500 JPY and 500.00 CNY."),
+        query("moved_decimal", text(), "As `amount_decimal`, for the amount paid, captured or refunded."),
         query("channel", integer(), "The channel ID."),
         query("account", text(), "The merchant's account at the provider."),
         query("method", Named::<Method>::schema(), "How the payer paid."),
@@ -151,7 +153,7 @@ fn filters() -> Vec<Value> {
         query("out_refund_no", text(), "The merchant's refund ID."),
         query("transaction_id", text(), "The transaction ID that payswitch assigned."),
         query("ref", text(), "A `channel_ref`, `capture_ref`, `charge_no` or `refund_no`."),
-        query("number", text(), "Matches an order ID, refund ID, transaction ID or `ref`."),
+        query("number", text(), "Matches an order ID, refund ID, transaction ID or `ref`. A payment link's ID matches its tries."),
         query("tags", json!({ "type": "object", "propertyNames": { "pattern": r"^tag\." }, "additionalProperties": text() }), "Filter by tags, with one query parameter per tag, such as `tag.store=12`."),
     ]
 }
@@ -265,6 +267,7 @@ fn merchant() -> Value {
         required("name", text(), "Its display name, which may be empty."),
         required("suspended", flag(), "Whether it is suspended or dormant, and so takes no new payments."),
         required("utc_offset", text(), "The UTC offset of its days, such as +08:00."),
+        optional("currencies", list(Currency::schema()), "The currencies in which its links and codes can be paid."),
         required("channels", list(channel), "All configured channels, including those that it does not use."),
     ])
 }

@@ -47,6 +47,12 @@ pub(super) struct FilterArgs {
     /// The maximum amount paid, captured or refunded, in minor units.
     #[arg(long, value_name = "MINOR")]
     moved_max: Option<String>,
+    /// The exact amount requested or authorised, in major units of any currency, such as 12.50.
+    #[arg(long, value_name = "MAJOR")]
+    amount_decimal: Option<String>,
+    /// The exact amount paid, captured or refunded, in major units of any currency.
+    #[arg(long, value_name = "MAJOR")]
+    moved_decimal: Option<String>,
     /// Channel ID.
     #[arg(long, value_name = "NUMBER")]
     channel: Option<String>,
@@ -71,7 +77,7 @@ pub(super) struct FilterArgs {
     /// The provider's transaction ID, or the ID sent to the provider.
     #[arg(long = "ref", value_name = "NUMBER")]
     reference: Option<String>,
-    /// Any of these IDs.
+    /// Any of these IDs, or a payment link's.
     #[arg(long)]
     number: Option<String>,
     /// The last digits of payswitch's or the provider's transaction ID.
@@ -97,6 +103,8 @@ impl FilterArgs {
             ("amount_max", self.amount_max),
             ("moved_min", self.moved_min),
             ("moved_max", self.moved_max),
+            ("amount_decimal", self.amount_decimal),
+            ("moved_decimal", self.moved_decimal),
             ("channel", self.channel),
             ("account", self.account),
             ("method", self.method),
