@@ -3,6 +3,7 @@
 
 mod abroad;
 mod actions;
+mod amounts;
 mod back_office;
 mod desk;
 mod forms;

@@ -5,8 +5,11 @@ import { IS_CHINESE, t } from "./language.js";
 
 /** @typedef {number | bigint} Minor An amount in minor units. */
 
+const CURRENCIES = await (await fetch(new URL("currencies.json", import.meta.url))).json();
 /** The decimals of each currency by ISO 4217. @type {Map<string, number>} */
-const DECIMALS = new Map(Object.entries(await (await fetch(new URL("currencies.json", import.meta.url))).json()));
+const DECIMALS = new Map(Object.entries(CURRENCIES.decimals));
+/** The codes that each symbol can mean, separated by spaces. @type {Map<string, string>} */
+const SYMBOLS = new Map(CURRENCIES.symbols);
 const AMOUNT_MAX = 1e15;
 /** The sites give this maximum to a collection code that names none, in minor units. */
 const CODE_MAXIMUM = 500_000;
@@ -56,25 +59,67 @@ export function decimal(minor, currency, group = number) {
 export const money = (minor, currency) =>
   (DECIMALS.has(currency) ? `${decimal(minor, currency)}\u00a0${currency}` : t("{amount} minor units of {currency}", { amount: number(minor), currency }));
 
-/** A typed number in ASCII, without thousands separators. Any other comma stays, and makes it invalid. @param {string} typed */
+/** Converts what Chinese keyboards type. Full NFKC would read `5²` as 52. @param {string} typed */
+const narrow = typed => typed.replace(/[！-～￥]/g, wide => wide.normalize("NFKC")).replaceAll("。", ".");
+
+/** A typed number in ASCII, without thousands separators. Any other comma stays. @param {string} typed */
 export function ungrouped(typed) {
-  const text = typed.replace(/[，．０-９]/g, wide => wide.normalize("NFKC")).replace("。", ".");
-  return /^[1-9]\d{0,2}(,\d{3})+(\.\d+)?$/.test(text) ? text.replaceAll(",", "") : text;
+  const text = narrow(typed);
+  return /^[1-9]\d{0,2}(,\d{3})+(\.\d*)?$/.test(text) ? text.replaceAll(",", "") : text;
 }
 
-/** The minor units of an amount that somebody typed. @param {string} text @param {string} currency */
-export function parse_amount(text, currency) {
-  const decimals = DECIMALS.get(currency);
-  if (decimals === undefined) throw new Failure("input", currency ? t("Unknown currency {currency}. Use a code such as CNY", { currency }) : t("Enter the amount's currency"));
+/** The currencies that a symbol or a code can mean. @param {string} typed */
+function currencies_of(typed) {
+  const symbol = typed.toUpperCase();
+  return SYMBOLS.get(symbol)?.split(" ") ?? [symbol].filter(is_currency);
+}
+
+/** The currency of a symbol or a code, or nothing if it can mean several. @param {string} symbol */
+export const currency_of = symbol => (currencies_of(symbol).length === 1 ? currencies_of(symbol)[0] : "");
+
+/** @param {string} currency */
+const example_in = currency => (currency ? decimal(1250 * 10 ** (DECIMALS.get(currency) ?? 0), currency, String) : "1250.00");
+
+/**
+ * Splits a typed amount into its parts. The checkout's `amount.rs` does so for payers, and both are tested with `amounts.tsv`.
+ * @param {string} typed @param {string} currency May be empty.
+ */
+function read_amount(typed, currency, field = "amount") {
+  const [, before = "", digits = "", after = ""] = /^([^\d.,]*)([\d.,]+)([^\d.,]*)$/.exec(narrow(typed)) ?? [];
+  const symbols = [before.trim(), after.trim()].filter(Boolean), example = example_in(currency);
+  const [whole, fraction = "", ...more] = ungrouped(digits).replace(/^(\d*),(\d\d?)$/, "$1.$2").split(".");
+  if (!/\d/.test(digits) || more.length || symbols.some(it => !currencies_of(it).length)) {
+    throw new Failure("input", t("Enter an amount like {example}", { example })).at(field);
+  }
   // With three decimals, the comma in `1,250` could be a decimal point.
-  const is_ambiguous = decimals >= 3 && /^\p{Nd}+[,，]\p{Nd}+$/u.test(text);
-  const [, whole, fraction = ""] = /^(\d+)(?:\.(\d+))?$/.exec(ungrouped(text)) ?? [];
-  if (!whole || is_ambiguous || fraction.length > decimals) {
-    throw new Failure("input", t("Enter an amount in {currency} like {example}", { currency, example: decimal(1250 * 10 ** decimals, currency) }));
+  if ((whole + fraction).includes(",") || ((DECIMALS.get(currency) ?? 0) >= 3 && /^\d+,\d{3}$/.test(digits))) {
+    throw new Failure("input", t("The comma is unclear. Enter an amount like {example}", { example })).at(field);
+  }
+  return { symbols, whole: whole || "0", fraction };
+}
+
+/** The minor units of an amount that somebody typed. Nothing is rounded. @param {string} text @param {string} currency @param {string} field Where its errors stand. */
+export function parse_amount(text, currency, field = "amount") {
+  const decimals = DECIMALS.get(currency);
+  if (decimals === undefined) {
+    throw new Failure("input", currency ? t("Unknown currency {currency}. Use a code such as CNY", { currency }) : t("Enter the amount's currency")).at("currency");
+  }
+  const { symbols, whole, fraction } = read_amount(text, currency, field), symbol = symbols.find(it => !currencies_of(it).includes(currency));
+  if (symbol) throw new Failure("input", t("“{symbol}” is another currency. Enter the amount in {currency}", { symbol, currency })).at(field);
+  if (fraction.length > decimals) {
+    throw new Failure("input", t("Too many decimals for {currency}. Enter an amount like {example}", { currency, example: example_in(currency) })).at(field);
   }
   const minor = Number(whole + fraction.padEnd(decimals, "0"));
-  if (minor > AMOUNT_MAX) throw new Failure("input", t("The maximum amount is {amount}", { amount: money(AMOUNT_MAX, currency) }));
+  if (minor > AMOUNT_MAX) throw new Failure("input", t("The maximum amount is {amount}", { amount: money(AMOUNT_MAX, currency) })).at(field);
   return minor;
+}
+
+/** The books' filter for a typed amount. One that names no currency is searched in each. @param {string} text @param {string} chosen A currency. */
+export function amount_filter(text, chosen = "") {
+  const { symbols, whole, fraction } = read_amount(text, chosen), currency = chosen || symbols.map(currency_of).find(Boolean);
+  if (currency) return { currency, amount_min: parse_amount(text, currency), amount_max: parse_amount(text, currency) };
+  if (whole.length > 15 || fraction.length > 4) throw new Failure("input", t("Enter an amount like {example}", { example: example_in("") }));
+  return { amount_decimal: fraction ? `${whole}.${fraction}` : whole };
 }
 
 /** The label of a collection code's maximum. @param {string} currency */

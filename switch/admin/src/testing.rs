@@ -144,6 +144,7 @@ impl MerchantControl for StubNode {
             merchant: MerchantView::at(&merchant, 0),
             accounts: Vec::new(),
             lost_wallets: Vec::new(),
+            currencies: Vec::new(),
             today: Vec::new(),
             day_ends_ms: 0,
         };

@@ -9,6 +9,7 @@
 
 pub mod testing;
 
+use crate::checkout::amount::SYMBOLS;
 use crate::hex;
 use aws_lc_rs::digest::{Context, SHA256};
 use axum::Router;
@@ -28,11 +29,12 @@ use switch_channel::brands;
 /// A file's name and content.
 pub type File = (&'static str, &'static str);
 
-const SHARED: [File; 12] = [
+const SHARED: [File; 13] = [
     ("address.js", include_str!("../../../web/shared/address.js")),
     ("base.css", include_str!("../../../web/shared/base.css")),
     ("browser.js", include_str!("../../../web/shared/browser.js")),
     ("csv.js", include_str!("../../../web/shared/csv.js")),
+    ("currency.js", include_str!("../../../web/shared/currency.js")),
     ("dialog.js", include_str!("../../../web/shared/dialog.js")),
     ("format.js", include_str!("../../../web/shared/format.js")),
     ("language.js", include_str!("../../../web/shared/language.js")),
@@ -47,13 +49,18 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
      connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
      frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types lit-html";
 
-/// The decimals of every currency. Browsers have a list too, but it departs from ISO 4217.
-static CURRENCIES: LazyLock<String> = LazyLock::new(|| {
+/// Every currency that has minor units, in alphabetical order.
+pub static CURRENCIES: LazyLock<Vec<Currency>> = LazyLock::new(|| {
     let letters = || b'A'..=b'Z';
     let pairs = letters().flat_map(|a| letters().map(move |b| (a, b)));
     let codes = pairs.flat_map(|(a, b)| letters().filter_map(move |c| Currency::new([a, b, c])));
-    let decimals = codes.filter_map(|code| Some((code.to_string(), code.exponent()?)));
-    json!(BTreeMap::from_iter(decimals)).to_string()
+    codes.filter(|code| code.exponent().is_some()).collect()
+});
+
+/// The currencies' decimals and symbols. Browsers know decimals too, but depart from ISO 4217.
+static CURRENCY_TABLES: LazyLock<String> = LazyLock::new(|| {
+    let decimals = BTreeMap::from_iter(CURRENCIES.iter().map(|it| (it.as_str(), it.exponent())));
+    json!({ "decimals": decimals, "symbols": SYMBOLS }).to_string()
 });
 
 static PROVIDERS: LazyLock<String> = LazyLock::new(|| {
@@ -74,7 +81,8 @@ pub struct Assets {
 impl Assets {
     /// Adds the shared files to a page's own. In `index`, `{assets}` stands for their folder.
     pub fn new(root: &'static str, index: &str, own: &[File]) -> Self {
-        let tables = [("currencies.json", CURRENCIES.as_str()), ("providers.json", &PROVIDERS)];
+        let tables =
+            [("currencies.json", CURRENCY_TABLES.as_str()), ("providers.json", &PROVIDERS)];
         let (mut files, mut hash) = (BTreeMap::new(), Context::new(&SHA256));
         for &(name, content) in SHARED.iter().chain(&tables).chain(own) {
             assert!(files.insert(name, content).is_none(), "two files are named {name}");

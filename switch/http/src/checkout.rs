@@ -16,7 +16,7 @@
 //! | `verification` | the files that prove ownership of the domain |
 //! | `limits`, `cache` | bounds on the work that strangers cause |
 
-mod amount;
+pub(crate) mod amount;
 pub(crate) mod api;
 pub(crate) mod cache;
 mod cookies;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::engine::settings::Owner;
 use protocol::id::MchId;
+use switch_http::assets::CURRENCIES;
 
 use super::engines::Engines;
 use crate::admin::api::{
@@ -163,8 +164,15 @@ fn retain_page(ids: &mut Vec<MchId>, search: &MerchantSearch) -> Option<MchId> {
     Some(last)
 }
 
+/// As [`with_usage`], with the currencies that have a route. They would slow a list down.
+pub fn with_currencies(engine: &Engine, mch_id: &MchId) -> Option<MerchantInUse> {
+    let routed = CURRENCIES.iter().filter(|it| engine.has_checkout_route(mch_id, **it));
+    let currencies = routed.map(ToString::to_string).collect();
+    Some(MerchantInUse { currencies, ..with_usage(engine, mch_id)? })
+}
+
 /// Returns a merchant with its accounts and today's usage.
-pub fn with_usage(engine: &Engine, mch_id: &MchId) -> Option<MerchantInUse> {
+fn with_usage(engine: &Engine, mch_id: &MchId) -> Option<MerchantInUse> {
     let wall_us = clock::now().wall_us;
     let known = engine.merchant_use(mch_id, wall_us)?;
     let account = |it: &AccountUse| AccountView {
@@ -185,6 +193,7 @@ pub fn with_usage(engine: &Engine, mch_id: &MchId) -> Option<MerchantInUse> {
         merchant: MerchantView::at(&known.merchant, wall_us / 1000),
         accounts: known.accounts.iter().map(account).collect(),
         lost_wallets: known.lost_wallets.iter().map(ToString::to_string).collect(),
+        currencies: Vec::new(),
         today: known.today.iter().map(day).collect(),
         day_ends_ms: known.day_ends_ms,
     })

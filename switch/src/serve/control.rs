@@ -581,8 +581,9 @@ impl MerchantControl for NodeControl {
     fn merchant_in_use(&self, mch_id: MchId) -> PendingReply<MerchantInUse> {
         let (engines, shard) = (self.engines(), self.shard(&mch_id));
         spawn_reply(async move {
-            let found =
-                engines.read(shard, move |engine| merchants::with_usage(engine, &mch_id)).await?;
+            let found = engines
+                .read(shard, move |engine| merchants::with_currencies(engine, &mch_id))
+                .await?;
             found.ok_or(ControlError::NotFound)
         })
     }

@@ -170,6 +170,7 @@ fn the_desktop_changes_wallet(it: &mut Fixture) {
     let current = offer(it, "alipay", "Alipay");
     // Alipay cannot close an order that nobody has scanned, so it can still be paid.
     it.tap("change");
+    it.tap("proceed");
     it.browser.shows("main", "Time left");
     it.reaches("closing", "desktop");
     // The order lasts three minutes. Alipay's wait adds over two, and UnionPay's over five.
@@ -245,13 +246,15 @@ fn alipay_scans_the_poster(it: &mut Fixture) -> String {
     it.scan("alipay", &code);
     it.tap("language");
     it.reaches("open", "alipay");
-    for (typed, message) in [("12,5", "例如 12.50"), ("1000.01", "¥1,000.00")] {
+    for (typed, message) in
+        [("1,250", "逗号含义不明"), ("HK$12", "币种须为 CNY"), ("1000.01", "¥1,000.00")]
+    {
         it.browser.fill("amount", typed);
         it.tap("pay-alipay");
         it.browser.shows("#error", message);
     }
     it.reaches("open", "wrong-amount");
-    it.browser.fill("amount", "１２．５");
+    it.browser.fill("amount", "１２，５");
     it.tap("pay-alipay");
     it.confirm("12.50");
     tests::wait_until("the wallet's receipt", || {

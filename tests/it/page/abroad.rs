@@ -32,9 +32,13 @@ fn staff_set_up_a_merchant_abroad() {
     page.visit("merchant?mch=tea");
     page.shows("[aria-label='Accounts at providers']", "MCC 5812");
     page.click("New code");
-    for (field, text) in [("store", "Kowloon"), ("amount", "2,000"), ("currency", "hkd")] {
+    for (field, text) in [("store", "Kowloon"), ("amount", "HK$2,000")] {
         page.fill(field, text);
     }
+    let list = "document.querySelector('select[name=currency]')";
+    page.until(&format!("{list}.value == '' && !{list}.querySelector('[value=KWD]')"));
+    page.choose("currency", "HKD");
+    page.shows("dialog", "Understood as 2,000.00 HKD");
     page.confirm("Create", "The new code");
     page.shows("[aria-label='Collection codes']", "up to 2,000.00 HKD");
 

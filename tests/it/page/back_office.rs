@@ -93,7 +93,7 @@ fn a_complaint_is_refunded_once(desk: &mut Desk, [first, second]: &[Tab; 2]) {
         desk.page.press("Enter");
         desk.page.click("Refund");
         for (amount, response) in [
-            ("12,50", "like 1,250.00"),
+            ("1234,567", "The comma is unclear"),
             ("1,232.01", "at most 1,232.00 CNY"),
             ("１，２００", "Your limit is 1,200.00 CNY"),
             ("100.5", "100.50 CNY will be refunded"),
@@ -281,6 +281,7 @@ fn a_store_is_created_reset_and_removed(desk: &mut Desk) {
 
 fn a_collection_code_is_printed_and_revoked(desk: &mut Desk) {
     desk.assign_wallet("shop");
+    desk.visit("merchant?mch=shop");
     desk.page.click("New code");
     desk.page.fill("store", "<一号店>");
     desk.page.fill("amount", "2,000");

@@ -30,6 +30,10 @@ pub(super) struct OwnTry {
 #[derive(Serialize, Deserialize)]
 pub(super) struct LastLink(pub(super) String);
 
+/// The path of the last purchase that this browser has seen paid. It outlasts later, unpaid ones.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LastPaid(pub(super) String);
+
 /// The payer's identity inside WeChat.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Payer {
@@ -53,6 +57,10 @@ impl Cookie for OwnTry {
 
 impl Cookie for LastLink {
     const NAME: &'static str = "back";
+}
+
+impl Cookie for LastPaid {
+    const NAME: &'static str = "paid";
 }
 
 impl Cookie for Payer {

@@ -40,7 +40,10 @@ static SCRIPT: LazyLock<String> = LazyLock::new(|| {
     // A literal `</script>` in a string would end the element.
     let wallets = json!(BTreeMap::from_iter(wallets())).to_string().replace('<', "\\u003c");
     let table = format!("const WALLETS = {wallets};");
-    format!("'use strict';{{{}}}", lines.join("\n").replace("const WALLETS = {};", &table))
+    // The page has a size budget. No text has these between spaces.
+    let operators = ["=", "==", "!=", "=>", "&&", "||", "?", ":", "+"].iter();
+    let code = operators.fold(lines.join("\n"), |code, it| code.replace(&format!(" {it} "), it));
+    format!("'use strict';{{{}}}", code.replace("const WALLETS={};", &table))
 });
 
 static PAGE_POLICY: LazyLock<String> = LazyLock::new(|| {
@@ -133,6 +136,13 @@ mod tests {
             for pair in texts.chunks(2) {
                 assert_eq!(marks(pair[0]), marks(pair[1]), "{pair:?}");
             }
+        }
+    }
+
+    #[test]
+    fn shortening_the_script_changes_no_text() {
+        for text in include_str!("page/texts.js").lines().filter(|it| it.ends_with("\"],")) {
+            assert!(SCRIPT.contains(text.trim()), "{text}");
         }
     }
 

@@ -107,8 +107,8 @@ impl Visit {
             Some(fixed) => fixed,
             None => {
                 let terms = self.profile.code.as_ref().ok_or(Rejection::Revoked)?;
-                let decimals = terms.currency.exponent().unwrap_or(0).into();
-                amount::parse(choice.amount.as_deref().unwrap_or_default(), decimals, terms.max)?
+                let typed = choice.amount.as_deref().unwrap_or_default();
+                amount::parse(typed, terms.currency, terms.max)?
             }
         };
         let mut routes = self.routes(self.browser.device).into_iter();

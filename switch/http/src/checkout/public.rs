@@ -184,7 +184,7 @@ fn show(visit: &Visit, current: &Status) -> Result<Response, Rejection> {
     if needs_openid { oauth::begin(visit) } else { Ok(page::for_link(visit, current)) }
 }
 
-async fn link_status(visit: Visit, uri: Uri) -> Result<Status, Rejection> {
+async fn link_status(visit: Visit, uri: Uri) -> Result<Response, Rejection> {
     if visit.limits().queries.is_scarce(visit.link.party()) {
         return Err(Rejection::Busy);
     }
@@ -195,7 +195,12 @@ async fn link_status(visit: Visit, uri: Uri) -> Result<Status, Rejection> {
     {
         visit.refresh(open.ordinal).await?;
     }
-    Ok(current)
+    let has_paid = current.own && current.state == status::State::Paid;
+    let mut response = current.into_response();
+    if has_paid {
+        visit.remember_paid(&mut response)?;
+    }
+    Ok(response)
 }
 
 async fn link_qr(visit: Visit) -> Result<Response, Rejection> {

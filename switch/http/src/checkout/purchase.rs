@@ -1,9 +1,9 @@
 //! Purchases: the payment links that are created when payers scan a collection code.
 //!
-//! A purchase's link is in its page's data and its browser's cookies, but never in the address bar.
+//! A purchase's link is in its page's data and its browser's cookies, but not in the address bar.
 //! Forwarding the page therefore shares only the code, and everybody makes their own purchase.
 
-use super::cookies::LastLink;
+use super::cookies::{LastLink, LastPaid};
 use super::link::CheckoutLink;
 use super::public::Browser;
 use super::rejection::Rejection;
@@ -12,6 +12,7 @@ use super::visit::{ProfileKey, Visit};
 use crate::engine::restore_stamp;
 use crate::hex;
 use crate::routes::now_ms;
+use axum::response::Response;
 use data_encoding::BASE32_NOPAD;
 use protocol::id::MchId;
 use serde::Serialize;
@@ -65,6 +66,21 @@ impl Visit {
         let (link, path) = self.browser.last_link()?;
         let is_previous = link.code == Some(code) && link.id != self.link.id;
         is_previous.then(|| Previous { page: link.page_url(&path), path })
+    }
+
+    /// The code's address resumes only the last purchase, so this one's page is its own path.
+    pub(super) fn paid_purchase(&self) -> Option<Previous> {
+        let (code, LastPaid(path)) = (self.link.code?, self.browser.cookie()?);
+        let link = CheckoutLink::open(&self.checkout().keys().sealer, &path)?;
+        let is_previous = link.code == Some(code) && link.id != self.link.id;
+        is_previous.then(|| Previous { page: path.clone(), path })
+    }
+
+    pub(super) fn remember_paid(&self, response: &mut Response) -> Result<(), Rejection> {
+        let Some(code) = self.link.code_path() else { return Ok(()) };
+        let paid = LastPaid(self.path.clone());
+        self.checkout().set_cookie(response, "/", &paid)?;
+        self.checkout().set_cookie(response, &code, &paid)
     }
 }
 

@@ -22,6 +22,12 @@ pub(crate) enum Rejection {
     /// The payer's openid is unknown.
     SignIn,
     AmountInvalid,
+    /// A comma may be a decimal point or separate thousands.
+    AmountComma,
+    /// The currency has fewer decimals.
+    AmountDecimals,
+    /// A symbol means another currency.
+    AmountCurrency,
     AmountTooLarge,
     /// The amount exceeds a limit of the merchant.
     OverLimit,
@@ -37,9 +43,12 @@ impl Rejection {
     pub(super) fn status(self) -> StatusCode {
         match self {
             Self::Returned => StatusCode::OK,
-            Self::BadRequest | Self::AmountInvalid | Self::AmountTooLarge => {
-                StatusCode::BAD_REQUEST
-            }
+            Self::BadRequest
+            | Self::AmountInvalid
+            | Self::AmountComma
+            | Self::AmountDecimals
+            | Self::AmountCurrency
+            | Self::AmountTooLarge => StatusCode::BAD_REQUEST,
             Self::SignIn | Self::OverLimit | Self::Suspended | Self::Withdrawn => {
                 StatusCode::FORBIDDEN
             }

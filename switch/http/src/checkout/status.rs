@@ -68,6 +68,9 @@ pub(super) struct Status {
     receipt: Option<Receipt>,
     #[serde(skip_serializing_if = "Option::is_none")]
     previous: Option<Previous>,
+    /// It may be the same as `previous`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_paid: Option<Previous>,
 }
 
 /// The details of a paid try, which only its payer sees.
@@ -135,6 +138,7 @@ impl Visit {
             paid_ms: None,
             receipt: None,
             previous: self.previous_purchase(),
+            last_paid: self.paid_purchase(),
         };
         match position {
             Position::Free(ordinal) => status.r#try = ordinal - 1,

@@ -147,7 +147,7 @@ pub(super) fn run<W: Write>(
 
 /// Formats a merchant as text.
 fn text(shown: &MerchantInUse) -> String {
-    let MerchantInUse { merchant, accounts, lost_wallets, today, day_ends_ms } = shown;
+    let MerchantInUse { merchant, accounts, lost_wallets, today, day_ends_ms, .. } = shown;
     let list = |values: &[String], none: &str| match values {
         [] => none.to_owned(),
         values => values.join(", "),
@@ -253,7 +253,14 @@ mod tests {
             later: vec![LaterLimits { from_ms: 9_000_000, limits: standing }],
         };
         let (accounts, lost_wallets, today) = (Vec::new(), Vec::new(), Vec::new());
-        let text = text(&MerchantInUse { merchant, accounts, lost_wallets, today, day_ends_ms: 0 });
+        let text = text(&MerchantInUse {
+            merchant,
+            accounts,
+            lost_wallets,
+            currencies: Vec::new(),
+            today,
+            day_ends_ms: 0,
+        });
         assert!(text.contains("suspended by anna (OPS-7) since "), "{text}");
         let (now, later) = text.split_once("\nfrom ").expect("two parts");
         let value = |part: &str, key: &str| {

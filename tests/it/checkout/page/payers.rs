@@ -27,6 +27,14 @@ impl Fixture {
         self.browser.text("main dl div:last-child dd")
     }
 
+    /// The wallet never opens the order, so Alipay cannot close it.
+    fn keep_wallet_closed(&mut self) {
+        self.browser.value(
+            "navigation.addEventListener('navigate', \
+             it => it.destination.url.includes('/phone/') && it.preventDefault())",
+        );
+    }
+
     /// Simulates the payer's return from another app.
     fn wake(&mut self) {
         self.browser.value("document.dispatchEvent(new Event('visibilitychange'))");
@@ -72,11 +80,7 @@ fn everybody_pays_a_forwarded_code_and_nobody_waits_to_start_over() {
 fn starting_over_shows_a_form_at_once(it: &mut Fixture, code: &str) {
     it.scan("alipay", code);
     it.reaches("open", "code-alipay");
-    // The wallet never opens the order, so it cannot be closed.
-    it.browser.value(
-        "navigation.addEventListener('navigate', \
-         it => it.destination.url.includes('/phone/') && it.preventDefault())",
-    );
+    it.keep_wallet_closed();
     it.tap("pay-alipay");
     it.browser.shows("#resume", "Alipay");
     it.tap("change");
@@ -164,4 +168,71 @@ fn h5_is_not_offered_after_a_permanent_decline_or_when_switched_off() {
         it.browser.shows("#pay-wechatpay:enabled", "WeChat Pay");
     }
     it.assert_no_errors();
+}
+
+#[test]
+#[ignore = "needs Chromium and ZBar: .ci/run tests"]
+fn payers_are_warned_reminded_and_told_what_the_page_saw() {
+    let mut it = Fixture::new();
+    a_desktop_sees_the_payment(&mut it);
+    a_reminder_outlasts_a_cancelled_purchase(&mut it);
+
+    let link = it.world.link("slow", Value::Null);
+    it.scan("browser", &link);
+    it.reaches("open", "phone");
+    it.browser.value("window.real = fetch; window.fetch = () => Promise.reject(new Error())");
+    it.tap("pay-alipay");
+    it.browser.shows("#error", "do not pay again");
+    it.browser.value("void (window.fetch = real)");
+    it.browser.shows("#error", "was interrupted");
+
+    it.keep_wallet_closed();
+    it.tap("pay-alipay");
+    it.browser.shows("#resume", "Alipay");
+    it.tap("change");
+    it.browser.shows("main", "wait several minutes");
+    it.reaches("waiting", "warning");
+    it.tap("keep");
+    it.browser.shows("#resume", "Alipay");
+    // Without another wallet, starting over would gain nothing.
+    it.world.admin(&format!("account {SHOP} wechatpay "));
+    it.browser.until("!!document.querySelector('#resume') && !document.querySelector('#change')");
+    it.assert_no_errors();
+}
+
+fn a_desktop_sees_the_payment(it: &mut Fixture) {
+    let link = it.world.link("seen", Value::Null);
+    let desktop = it.browser.open_tab(&link);
+    it.reaches("open", "desktop");
+    it.scan("wechat", &link);
+    it.tap("pay-wechatpay");
+    it.confirm("68.50");
+    it.receipt();
+    it.browser.switch_to(&desktop);
+    it.browser.shows("h2", "Payment received");
+    it.reaches("paid", "received");
+    it.browser.value("location.reload()");
+    it.browser.shows("h2", "Already paid");
+}
+
+fn a_reminder_outlasts_a_cancelled_purchase(it: &mut Fixture) {
+    let code = it.code();
+    it.scan("wechat", &code);
+    it.tap("pay-wechatpay");
+    it.confirm("18.00");
+    let receipt = it.receipt();
+    it.tap("again");
+    it.browser.shows("#previous", "You already paid");
+    for button in ["pay-wechatpay", "proceed"] {
+        it.tap(button);
+    }
+    it.browser.shows("#wallet-amount", "18.00");
+    for button in ["wallet-leave", "change"] {
+        it.tap(button);
+    }
+    it.browser.shows("#previous1", "You already paid ¥18.00");
+    it.reaches("open", "reminded");
+    it.tap("view1");
+    it.browser.shows("main dl", &receipt);
+    assert!(it.address().starts_with(&code), "forwarding the page shares only the code");
 }

@@ -2,6 +2,8 @@
 
 import { html, nothing } from "./lit-html.js";
 import { Failure, get, post, session, watch } from "./api.js";
+import { last_currency } from "./books.js";
+import { understood } from "./currency.js";
 import { ask } from "./dialog.js";
 import { decimal, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
@@ -60,11 +62,15 @@ async function submit(change, shown) {
   return ["wait", t("Nothing has changed: your entry differs from {operator}'s, and has replaced it. Compare the role, limit and key. Another operator must then enter the same as you.", earlier)];
 }
 
-/** A pair of fields for each limit, and one for a new limit. @param {Person["refund_limits"]} limits */
-function limit_fields(limits) {
+/** The currency of the last sale, which a first limit is proposed in. @type {Watched<string>} */
+let last_sale;
+
+/** A pair of fields for each limit, and one for a new limit. @param {Person["refund_limits"]} limits @param {Query} values */
+function limit_fields(limits, values) {
   const rows = Object.entries(limits).map(([currency, limit]) => [currency, decimal(limit, currency)]);
-  return [...rows, [rows.length ? "" : "CNY", ""]].map(([currency, value], at) => html`<div class="fields">
-    ${field(t("Refund limit"), `limit${at}`, { value, mode: "decimal" })}${field(t("Currency"), `currency${at}`, { value: currency, max: 3 })}</div>`);
+  return [...rows, [rows.length ? "" : last_sale.value || "CNY", ""]].map(([currency, value], at) => html`<div class="fields">
+    ${field(t("Refund limit"), `limit${at}`, { value, mode: "decimal" })}${field(t("Currency"), `currency${at}`, { value: currency, max: 3 })}</div>
+    ${understood(values[`limit${at}`], values[`currency${at}`])}`);
 }
 
 /** @param {Query} values */
@@ -72,7 +78,7 @@ function limits_of(values) {
   const filled = Object.keys(values).filter(key => key.startsWith("limit") && values[key]);
   return Object.fromEntries(filled.map(key => {
     const currency = values[key.replace("limit", "currency")].toUpperCase();
-    return [currency, parse_amount(values[key], currency)];
+    return [currency, parse_amount(values[key], currency, key)];
   }));
 }
 
@@ -81,8 +87,8 @@ function edit(person, after, caution = nothing) {
   const { name, role: old_role = "viewer", refund_limits = {} } = person;
   ask({
     title: name ? t("Role and passkey of {name}", { name }) : t("Add a person"),
-    body: ({ role = old_role }) => html`${name ? nothing : field(t("Login name"), "person", { required: true, max: 32 })}
-      <div>${select(t("Role"), "role", Object.entries(ROLES), old_role)}${aside(RIGHTS[role])}</div>${role === "support" ? limit_fields(refund_limits) : nothing}
+    body: ({ role = old_role, ...values }) => html`${name ? nothing : field(t("Login name"), "person", { required: true, max: 32 })}
+      <div>${select(t("Role"), "role", Object.entries(ROLES), old_role)}${aside(RIGHTS[role])}</div>${role === "support" ? limit_fields(refund_limits, values) : nothing}
       ${old_role === "operator" && role !== old_role ? caution : nothing}
       <div>${field(t("Public key of a new passkey (optional)"), "key", { hint: "pk1." })}
         ${aside(t("Get it from its owner, never from the other operator. They create it on the login page."))}</div>`,
@@ -139,6 +145,7 @@ function warning({ people, enforced }) {
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ signal }) {
+  last_sale = watch(signal, () => last_currency("", signal));
   /** @type {Watched<List>} */
   const list = watch(signal, () => get("/v1/staff", {}, signal), () => 3000);
   const listed = (/** @type {List} */ staff) => html`${warning(staff)}

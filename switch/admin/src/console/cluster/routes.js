@@ -3,6 +3,7 @@
 import { html, nothing } from "./lit-html.js";
 import { address, go, submitted } from "./address.js";
 import { get, may_change, post, watch } from "./api.js";
+import { last_currency } from "./books.js";
 import { ask } from "./dialog.js";
 import { ZONE, clock, duration, minute, number, parse_amount, percent, sentence, money } from "./format.js";
 import { t } from "./language.js";
@@ -166,13 +167,13 @@ function way({ rule, channels, refused, field }) {
   ], channels)}`;
 }
 
-/** @param {Query} query */
-const question = query => html`<p class="soft">${t("This creates no payment and ignores the merchant's limits.")}</p>
+/** @param {Query} query @param {string} [last_sale] Its currency. */
+const question = (query, last_sale) => html`<p class="soft">${t("This creates no payment and ignores the merchant's limits.")}</p>
   <form class="filters" @submit=${submitted(values => go(address("routes", values)))}><div class="fields">
     ${merchant_field(query.mch, { required: true })}
     ${select(t("Method"), "method", Object.entries(METHODS), query.method)}${select(t("Scene"), "scene", Object.entries(SCENES), query.scene)}
     ${field(t("Amount"), "amount", { value: query.amount ?? "10", required: true, mode: "decimal" })}
-    ${field(t("Currency"), "currency", { value: query.currency ?? "CNY", required: true })}
+    ${field(t("Currency"), "currency", { value: query.currency ?? (last_sale || "CNY"), required: true })}
     ${field(t("Barcode prefix"), "payer", { value: query.payer, hint: t("such as 13"), max: 6 })}
     ${field(t("Wallets allowed"), "wallets", { value: query.wallets, hint: t("Any") })}</div>
     <div class="actions"><button>${t("Preview route")}</button></div></form>`;
@@ -182,6 +183,7 @@ export function open({ query, signal }) {
   /** @type {Watched<Routes>} */
   const routes = watch(signal, () => get("/v1/routes", {}, signal), () => 2000);
   const { mch, method, scene, payer, wallets } = query, currency = query.currency?.toUpperCase() ?? "";
+  const last_sale = watch(signal, () => last_currency(mch ?? "", signal));
   /** @type {Watched<Route> | undefined} */
   const route = !mch ? undefined
     : watch(signal, async () => post("/v1/route", { mch, method, scene, payer, wallets, currency, amount: parse_amount(query.amount ?? "", currency) }), () => 2000);
@@ -190,7 +192,7 @@ export function open({ query, signal }) {
       ${all.other_routes.length ? notice("wait", t("Showing the rules of site {site}. Site {others} has different rules. Compare the configuration files and reload.", { site: all.site, others: all.other_routes.join(", ") })) : nothing}
       ${card(t("Channels"), channel_table(all, routes.reload), html`<small>${t("last {span}", { span: duration(all.seconds) })}</small>`)}
       ${all.channels.map(breaker_card)}${card(t("Rules"), rule_list(all))}`)}
-    ${card(t("Where would this payment go?"), html`${question(query)}<div id="way" class="stack">${route ? loaded(route, way) : nothing}</div>`)}`;
+    ${card(t("Where would this payment go?"), html`${question(query, last_sale.value)}<div id="way" class="stack">${route ? loaded(route, way) : nothing}</div>`)}`;
   let is_shown = !route;
   const drawn = () => {
     if (is_shown || !(routes.value || routes.failure) || !(route?.value || route?.failure)) return;

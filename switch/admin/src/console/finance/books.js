@@ -3,7 +3,7 @@
 import { html, nothing } from "./lit-html.js";
 import { address, go } from "./address.js";
 import { Failure, get, watch } from "./api.js";
-import { clock, day_of, day_text, offset_on, parse_amount } from "./format.js";
+import { amount_filter, clock, day_of, day_text, offset_on, parse_amount } from "./format.js";
 import { t } from "./language.js";
 import { channels } from "./live.js";
 import { merchant_field } from "./names.js";
@@ -69,12 +69,15 @@ export function parameters(query) {
   if (!tag !== !tag_value) throw new Failure("input", t("To filter by tag, enter both its name and its value"));
   const [amount_min, amount_max, moved_min, moved_max] = [query.amount_min, query.amount_max, query.moved_min, query.moved_max]
     .map(text => text && parse_amount(text, currency));
-  // Without a currency, an amount has two decimals.
-  const amount = query.amount && parse_amount(query.amount, currency || "CNY"), exact = query.amount ? { amount_min: amount, amount_max: amount } : {};
+  const exact = query.amount ? amount_filter(query.amount, currency) : {};
   const tagged = tag ? { [`tag.${tag}`]: tag_value } : {};
   return { ...(query.time ? around(query) : span(query)), utc_offset: offset_of(query), mch, kind, state, channel, account, method, scene, currency, id_suffix,
     amount_min, amount_max, moved_min, moved_max, ...exact, ...tagged };
 }
+
+/** The currency of a merchant's last sale, or of anybody's. Empty if the books have none. @param {string} mch @param {AbortSignal} signal @returns {Promise<string>} */
+export const last_currency = (mch, signal) =>
+  get("/v1/books/lines", { mch, state: "PAID", from: days_ago(90), limit: 1 }, signal).then(({ lines }) => lines[0]?.currency ?? "", () => "");
 
 /** A name for a file of a view. @param {string} what @param {Query} query */
 export function file_name(what, query) {

@@ -3,12 +3,14 @@
 import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
 import { Failure, get, post, site_now, watch } from "./api.js";
+import { currency_field, proposed_of, understood } from "./currency.js";
 import { ask } from "./dialog.js";
 import { count, maximum_label, minute, money, parse_amount } from "./format.js";
 import { t } from "./language.js";
 import { merchant_label } from "./names.js";
-import { Download, aside, badge, card, change_button, currency_field, field, heading, items, loaded, posted, print_button, select, written } from "./parts.js";
+import { Download, aside, badge, card, change_button, field, heading, items, loaded, posted, print_button, select, written } from "./parts.js";
 
+/** @import { Currencies } from "./currency.js" */
 /** @typedef {{ id: string, store: string, currency: string, amount?: number, max_amount?: number, ends_ms?: number, url?: string, tags?: Record<string, string> }} Code */
 
 const GRACE_DAYS = [1, 7, 30];
@@ -25,11 +27,11 @@ function created(mch, { code, without_oauth }) {
   return [without_oauth ? "wait" : "good", html`<span>${text}</span>${print_link(mch, code)}`];
 }
 
-/** @param {string} currency @param {Query} values */
-const form = (currency, { kind, currency: chosen = currency }) => html`${field(t("Store"), "store", { required: true, max: 32 })}
+/** @param {Currencies} currencies @param {Query} values */
+const form = (currencies, { kind, amount, currency = proposed_of(currencies) }) => html`${field(t("Store"), "store", { required: true, max: 32 })}
   ${select(t("Amount"), "kind", [["max_amount", t("Entered by the payer")], ["amount", t("Fixed")]])}
-  <div class="fields">${field(kind === "amount" ? t("Fixed amount") : maximum_label(chosen.toUpperCase()), "amount", { required: kind === "amount", mode: "decimal" })}
-    ${currency_field(currency)}</div>
+  <div class="fields">${field(kind === "amount" ? t("Fixed amount") : maximum_label(currency.toUpperCase()), "amount", { required: kind === "amount", mode: "decimal" })}
+    ${currency_field(currencies)}</div>${understood(amount, currency)}
   ${field(t("Tags"), "tags", { hint: "table=7, floor=2" })}`;
 
 /** @param {string} text */
@@ -39,10 +41,10 @@ const parse_tags = text => Object.fromEntries(text.split(/[,，]/).map(pair => {
   return [name.trim(), value.trim()];
 }));
 
-/** @param {string} mch @param {string} suggested @param {() => void} after */
-const create = (mch, suggested, after) => ask({
+/** @param {string} mch @param {Currencies} currencies @param {() => void} after */
+const create = (mch, currencies, after) => ask({
   title: t("New collection code for {mch}", { mch: merchant_label(mch) }),
-  body: values => form(suggested, values),
+  body: values => form(currencies, values),
   action: t("Create"),
   run: async ({ store, kind, amount, currency: code, tags }) => {
     const currency = code.toUpperCase(), minor = amount ? parse_amount(amount, currency) : undefined;
@@ -89,8 +91,8 @@ export function codes_card(mch, signal) {
   const watched = watch(signal, () => get("/v1/merchant/codes", { mch }, signal), () => 5000);
   const listed = (/** @type {Code[]} */ codes) => (codes.length ? items(codes.map(code => code_item(mch, code, watched.reload)))
     : html`<p class="soft">${t("None. One printed code accepts both WeChat Pay and Alipay.")}</p>`);
-  return (/** @type {string} */ currency) =>
-    card(t("Collection codes"), loaded(watched, listed), change_button(t("New code"), () => create(mch, currency, watched.reload)));
+  return (/** @type {Currencies} */ currencies) =>
+    card(t("Collection codes"), loaded(watched, listed), change_button(t("New code"), () => create(mch, currencies, watched.reload)));
 }
 
 /** @param {Visit} visit @returns {Page} */

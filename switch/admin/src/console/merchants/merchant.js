@@ -5,6 +5,7 @@ import { accounts_card } from "./accounts.js";
 import { address } from "./address.js";
 import { agreements_card } from "./agreements.js";
 import { Failure, get, may_change, post, watch } from "./api.js";
+import { last_currency } from "./books.js";
 import { codes_card } from "./codes.js";
 import { ask } from "./dialog.js";
 import { count, minute, moment, money, number, parse_amount, percent, sentence, ungrouped } from "./format.js";
@@ -26,7 +27,7 @@ import { AMOUNTS, RATES } from "./words.js";
  * @typedef {{ id: string, name?: string, external_refund_events?: boolean, without_h5?: string[], status: string, suspended?: { operator: string, note: string, since_ms: number },
  *   keys: { key_id: number, kind: string }[], gateways: string[], addresses: string[], limits: Limits,
  *   later?: { from_ms: number, limits: Limits }[], accounts: { service: string, account: string, own: boolean, rejections?: string[], lacks_v2_key?: boolean,
- *     is_global?: boolean, profile?: import("./accounts.js").Profile }[], lost_wallets?: string[],
+ *     is_global?: boolean, profile?: import("./accounts.js").Profile }[], lost_wallets?: string[], currencies?: string[], last_sale?: string,
  *   today: { currency: string, used: number, daily_cap: number }[], day_ends_ms: number }} Merchant
  * @typedef {{ key: string, currency: string }} Limit Without a currency: a rate, or an amount for all currencies that have none of their own.
  */
@@ -52,7 +53,7 @@ const value_of = (limits, { key, currency }) => limits.currency?.[currency]?.[ke
 /** @param {Merchant} merchant @param {Limit} limit @param {Query} values */
 function limit_request({ id }, { key, currency }, { value, span }) {
   if (!currency && !/^\d{1,15}$/.test(ungrouped(value))) throw new Failure("input", t("Enter a whole number"));
-  const wanted = currency ? parse_amount(value, currency) : Number(ungrouped(value));
+  const wanted = currency ? parse_amount(value, currency, "value") : Number(ungrouped(value));
   return { wanted, body: { mch: id, [key]: wanted, currency: currency || undefined, for_ms: Number(span) || undefined } };
 }
 
@@ -173,8 +174,8 @@ const access = ({ keys, gateways, addresses }) => facts([
   [t("Allowed IP addresses"), addresses.join(", ") || t("All")],
 ]);
 
-/** The currency that forms suggest. An account abroad may price in any, so none is guessed before its first payment. @param {Merchant} merchant */
-const usual_currency = ({ accounts, today }) => (accounts.some(it => it.is_global) ? (today.length === 1 ? today[0].currency : "") : "CNY");
+/** @param {Merchant} merchant */
+const currencies_of = ({ currencies = [], last_sale = "" }) => ({ routed: currencies, last_sale });
 
 /** Starts to load the cards, and returns the page's view. @param {string} mch @param {AbortSignal} signal @param {() => void} after */
 function cards(mch, signal, after) {
@@ -182,16 +183,19 @@ function cards(mch, signal, after) {
   const accounts = accounts_card(mch, signal, after), codes = codes_card(mch, signal);
   return (/** @type {Merchant} */ merchant) => html`${head(merchant, after)}<div class="split">
     <div class="stack">${card(t("Accepted today"), use_today(merchant))}${accounts(merchant)}${tokens()}${portal()}${h5_card(merchant, after)}${agreements_card(mch)}${card(t("Access"), access(merchant))}${risk()}</div>
-    <div class="stack">${webhook()}${external_events_card(merchant, after)}${links_card(mch, usual_currency(merchant))}${codes(usual_currency(merchant))}${stores()}${card(t("Limits"), limit_table(merchant, after))}</div></div>`;
+    <div class="stack">${webhook()}${external_events_card(merchant, after)}${links_card(mch, currencies_of(merchant))}${codes(currencies_of(merchant))}${stores()}${card(t("Limits"), limit_table(merchant, after))}</div></div>`;
 }
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ query: { mch = "" }, signal }) {
+  /** @type {string | undefined} */
+  let last_sale;
   /** @type {Watched<Merchant>} */
   const watched = watch(signal, async () => {
     const merchant = await get("/v1/merchant", { mch }, signal);
     remember(merchant);
-    return merchant;
+    if (merchant.currencies?.length !== 1) last_sale ??= await last_currency(mch, signal);
+    return { ...merchant, last_sale };
   }, () => 3000);
   /** Started once the merchant is known to exist. @type {ReturnType<typeof cards> | undefined} */
   let shown;

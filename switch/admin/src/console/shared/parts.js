@@ -18,9 +18,6 @@ const ADVICE = {
   no_books: t("Add [books] to its configuration, or open the console of a site that keeps them."),
 };
 
-/** @param {string} value */
-export const currency_field = value => field(t("Currency"), "currency", { value, required: true, max: 3, hint: "HKD" });
-
 /** A merchant's time zone, as the site stores it. */
 const OFFSET = /^(-(0\d|1[01]):[0-5]\d|-12:00|\+(0\d|1[0-3]):[0-5]\d|\+14:00)$/;
 

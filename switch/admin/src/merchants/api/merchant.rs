@@ -41,6 +41,9 @@ pub struct MerchantInUse {
     /// The wallets whose default account it cannot use, because it has its own at another wallet.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lost_wallets: Vec<String>,
+    /// The currencies in which its links and codes can be paid. Absent in lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub currencies: Vec<String>,
     /// Today's usage of its daily cap, by currency.
     pub today: Vec<DayUse>,
     /// When its next day begins, Unix milliseconds.

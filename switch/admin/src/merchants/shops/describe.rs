@@ -30,6 +30,7 @@ pub(super) async fn execute(
         let message = "the token or link is not valid for this merchant";
         return Err(ApiError::new(StatusCode::FORBIDDEN, "issuer_revoked", message));
     }
+    let currencies = wait(site.control.merchant_in_use(mch_id)).await?.currencies;
     let channels = site.channel_wallets.iter();
     let channels = channels.map(|(id, provider)| json!({ "channel": id, "provider": provider }));
     Ok(json(&json!({
@@ -37,6 +38,7 @@ pub(super) async fn execute(
         "name": merchant.name().unwrap_or_default(),
         "suspended": !merchant.status_now().allows_payments(),
         "utc_offset": offset_text(merchant.limits.utc_offset_min),
+        "currencies": currencies,
         "channels": Vec::from_iter(channels),
     })))
 }

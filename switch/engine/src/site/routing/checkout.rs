@@ -3,7 +3,7 @@
 use super::table::{AgreementRole, RouteRule, allows};
 use crate::{Engine, signer};
 use protocol::code::{Method, Scene};
-use protocol::id::ShortText;
+use protocol::id::{MchId, ShortText};
 use protocol::message::{PageApp, PageApps, WalletRoute, WithoutH5};
 use protocol::money::Currency;
 
@@ -28,6 +28,12 @@ impl Engine {
             }
         }
         routes
+    }
+
+    /// Whether the merchant's links and codes can be paid in a currency, if its wallets are up.
+    pub fn has_checkout_route(&self, mch_id: &MchId, currency: Currency) -> bool {
+        let merchant = self.state.merchants.find(mch_id);
+        merchant.is_some_and(|it| !self.wallet_routes(it, currency).is_empty())
     }
 
     /// The WeChat apps (appids) in which the merchant can be paid. Returns `None` if a channel of

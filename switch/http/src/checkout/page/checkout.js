@@ -5,7 +5,8 @@
  * @typedef {{transaction_id: string, is_recent: boolean, refunded?: string, refunding?: string}} Receipt
  * @typedef {{path: string, page: string}} Previous
  * @typedef {{state: string, try: number, amount?: string, currency: string, wallets: Wallet[], scan: string[], own: boolean, h5?: boolean, closes_late?: boolean, cancelled?: boolean,
- *   wallet?: string, offer?: {kind: string, text: string}, left_ms?: number, paid_ms?: number, receipt?: Receipt, previous?: Previous}} Status
+ *   wallet?: string, offer?: {kind: string, text: string}, left_ms?: number, paid_ms?: number, receipt?: Receipt, previous?: Previous, last_paid?: Previous}} Status
+ * @typedef {Previous & Partial<Status>} Purchase
  */
 
 /** @param {string} id */
@@ -18,19 +19,22 @@ const element = id => /** @type {HTMLElement} */ (document.getElementById(id));
 const page = JSON.parse(element("data").textContent || "");
 const PATH = page.path || location.pathname;
 const IN_WALLET = ["wechat", "alipay"].includes(page.device);
+const IS_OUTAGE = ["busy", "unavailable"].includes(page.error || "");
 const IN_PROGRESS = ["waiting", "closing"];
 /** Longer than a server caches a status. */
 const POLL_MS = 1500;
 const BRIDGE_MS = 3000;
+/** A page that had no status for longer did not see what happened meanwhile. */
+const WATCHING_MS = 120000;
 const amount = /** @type {HTMLInputElement} */ (h("input", { id: "amount", name: "amount", inputMode: "decimal", autocomplete: "off", maxLength: 24, placeholder: "0" }));
 const ui = {
   asking: "", starting: "", abandoning: false, confirmed: false, expiring: false, overdue: false, offline: false, error: "", detail: "",
-  shows_all: false,
+  shows_all: false, saw_payment: false,
   withdrawn: /** @type {string[]} */ ([]),
-  previous: /** @type {Previous & Partial<Status> | null} */ (null),
+  previous: /** @type {Purchase[]} */ ([]),
 };
 let link = page.status;
-let opens_wallet = false, deadline = 0, requests = 0, timer = 0, drawn = "", summarised = "";
+let opens_wallet = false, deadline = 0, updated = 0, requests = 0, timer = 0, drawn = "", summarised = "";
 /** How many of the next polls have the wallet queried. A page may be loaded by a return from it. */
 let refreshes = 1;
 
@@ -119,14 +123,19 @@ function update(next) {
   const is_new = next.state != link.state || next.try != link.try;
   if (is_new) {
     const confirmed = ui.confirmed && next.state == "closing" && next.try == link.try;
-    Object.assign(ui, { error: error_after(next), asking: "", abandoning: false, confirmed });
+    const saw_payment = next.state == "paid" && !IN_WALLET && Date.now() - updated < WATCHING_MS;
+    Object.assign(ui, { error: error_after(next), asking: "", abandoning: false, confirmed, saw_payment });
   }
+  updated = Date.now();
+  // These errors must not outlive their causes.
+  if (ui.error == "unavailable") ui.error = "interrupted";
+  if (ui.error == "wallet_down" && next.wallets.filter(it => it.up).length > link.wallets.filter(it => it.up).length) ui.error = "";
   if (next.left_ms != null) deadline = Date.now() + next.left_ms;
   else if (is_new || !deadline) deadline = Date.now() + 500000;
   link = next;
   ui.expiring = link.state == "open" && deadline - Date.now() < 300000;
   // A reload then shows this purchase instead of a new form.
-  if (is_new && link.own && page.again) history.replaceState(null, "", page.address);
+  if ((is_new || link.state == "paid") && link.own && page.again) history.replaceState(null, "", page.address);
   if (link.state == "open") follow_previous();
   draw();
   if (opens_wallet && link.offer) open_wallet();
@@ -135,13 +144,20 @@ function update(next) {
   timer = setTimeout(poll, POLL_MS * (link.state == "paid" ? 10 : link.state == "open" && page.device != "desktop" ? 3 : 1));
 }
 
-async function follow_previous() {
-  if (link.previous && (!ui.previous || ui.previous.path != link.previous.path)) ui.previous = { ...link.previous };
-  const { previous } = ui;
-  if (!previous || previous.state == "paid") return;
-  const { state, amount, paid_ms, receipt } = await call(`${previous.path}/status${previous.state ? "" : "?refresh"}`);
-  if (state) Object.assign(previous, { state, amount, paid_ms, receipt });
-  draw();
+function follow_previous() {
+  for (const it of [link.previous, link.last_paid]) if (it && !ui.previous.some(known => known.path == it.path)) ui.previous.push({ ...it });
+  ui.previous.filter(it => it.state != "paid").forEach(async previous => {
+    const { state, amount, paid_ms, receipt } = await call(`${previous.path}/status${previous.state ? "" : "?refresh"}`);
+    if (state) Object.assign(previous, { state, amount, paid_ms, receipt });
+    draw();
+  });
+}
+
+/** Reloads an error page once that would work. A blind reload could end on the browser's own error page. */
+function recover() {
+  const has_ended = (/** @type {Response} */ it) => it.status != 429 && it.status < 500;
+  const probe = () => fetch(location.href, { redirect: "manual" }).then(it => (has_ended(it) ? location.reload() : recover()), recover);
+  setTimeout(probe, POLL_MS * (2 + 2 * Math.random()));
 }
 
 /** A failover can lose an abandon request, so it is repeated until it shows. A receipt can gain refunds. */
@@ -151,12 +167,13 @@ function poll() {
   else send(refreshes > 0 && link.own ? "status?refresh" : "status");
 }
 
+/** Whether giving up a try at this wallet can make the link wait for minutes. @param {string} wallet */
+const blocks_link = wallet => !page.again && !(wallet in WALLETS && WALLETS[wallet].closes_unscanned && !link.closes_late);
+
 /** Asks first if the choice could charge twice, or block the link's other wallets. @param {string} wallet */
 function choose(wallet) {
   const has_others = link.scan.length > 0 || link.wallets.length > 1;
-  const can_close = wallet in WALLETS && WALLETS[wallet].closes_unscanned && !link.closes_late;
-  const blocks = !page.again && page.device == "desktop" && !can_close && has_others;
-  if (blocks || previous_notice()) change({ asking: wallet });
+  if ((blocks_link(wallet) && page.device == "desktop" && has_others) || previous_notices()[0]) change({ asking: wallet });
   else pay(wallet);
 }
 
@@ -217,4 +234,6 @@ document.addEventListener("visibilitychange", () => {
 setInterval(draw, 500);
 if (link) update(link);
 else draw();
+// A failed sign-in has `again`, and its own address works only once.
+if (IS_OUTAGE && !page.again) recover();
 amount.focus();

@@ -106,17 +106,17 @@ function wallet_button({ name, up, withdrawn }) {
   return h("button.wallet." + (up ? name : "down"), properties, mark(name), label, up && (spinner || icon("next")));
 }
 
-/** About this browser's previous purchase, unless that has ended unpaid. */
-function previous_notice() {
-  if (!ui.previous) return null;
-  const view = h("a", { id: "view", href: ui.previous.page }, t("view"));
-  const { state, amount, paid_ms, receipt } = ui.previous;
+/** About one of this browser's earlier purchases, unless it has ended unpaid. @param {Purchase} purchase @param {number} at */
+function previous_notice({ page: href, state, amount, paid_ms, receipt }, at) {
+  const id = "previous" + (at || ""), view = h("a", { id: "view" + (at || ""), href }, t("view"));
   const refund = receipt && (receipt.refunded || receipt.refunding);
-  if (!state) return notice("previous", t("previous_unknown"), view);
-  if (refund) return notice("previous", t("previous_refunded", money(refund)), view);
-  if (state == "paid") return notice("previous", t("previous_paid", `${money(amount)} (${date_time(paid_ms).slice(11)})`), view);
-  return IN_PROGRESS.includes(state) && notice("previous", t("previous_open", money(amount)), view);
+  if (!state) return notice(id, t("previous_unknown"), view);
+  if (refund) return notice(id, t("previous_refunded", money(refund)), view);
+  if (state == "paid") return notice(id, t("previous_paid", `${money(amount)} (${date_time(paid_ms).slice(11)})`), view);
+  return IN_PROGRESS.includes(state) && notice(id, t("previous_open", money(amount)), view);
 }
+
+const previous_notices = () => ui.previous.map(previous_notice).filter(Boolean);
 
 /** @param {string} wallet */
 function question_panel(wallet) {
@@ -153,22 +153,30 @@ function open_panel() {
 function waiting_panel() {
   const { offer, own, wallet = "" } = link;
   const app = apps([wallet]);
-  const restart = h("button.quiet", { id: "change", onclick: abandon }, t(IN_WALLET || !own ? "restart" : "change"));
+  if (ui.asking) return [
+    ...heading("ask_restart"),
+    h("button.primary." + wallet, { id: "keep", onclick: () => (change({ asking: "" }), open_wallet()) }, t("keep")),
+    h("button.quiet", { id: "proceed", onclick: abandon }, t("restart")),
+  ];
+  const has_failed = ["declined", "no_bridge"].includes(ui.error), blocks = blocks_link(wallet);
+  const has_others = [...link.scan, ...link.wallets.map(it => it.name)].some(it => it != wallet);
+  // Waiting for the same wallet's next order is worse than continuing this one.
+  const restart = (!blocks || has_others || !offer || has_failed)
+    && h("button.quiet", { id: "change", onclick: blocks ? () => change({ asking: "restart" }) : abandon }, t(IN_WALLET || !own || !has_others ? "restart" : "change"));
   if (!offer) return [badge("spin"), ...heading(own ? "starting" : "elsewhere"), restart];
   if (offer.kind == "qr") {
     const card = h("div.offer." + wallet, {}, h("b", {}, mark(wallet), t(wallet)), qr_code("offer.svg?" + link.try));
     return [...heading("scan", app), card, countdown("expires"), restart];
   }
-  const has_failed = ["declined", "no_bridge"].includes(ui.error);
   const resume = h("button.primary." + wallet, { id: "resume", onclick: open_wallet }, t(has_failed ? "retry" : "resume", app));
   if (has_failed) return [resume, restart, ...(link.scan.length ? in_app(link.scan) : [])];
   return [badge("spin"), ...heading("waiting", app), resume, restart, countdown("expires")];
 }
 
-/** The text and the icon of a paid link. Only a payer's new, unrefunded payment looks like success. */
+/** The text and the icon of a paid link. Only a new, unrefunded payment that this page made or saw looks like success. */
 function outcome() {
   const { receipt } = link;
-  if (!receipt) return ["paid_elsewhere", "card"];
+  if (!receipt) return ui.saw_payment ? ["received", "check"] : ["paid_elsewhere", "card"];
   if (receipt.refunding) return ["refund_open", "refund"];
   if (receipt.refunded) return [receipt.refunded == link.amount ? "refund_full" : "refund_part", "refund"];
   return receipt.is_recent ? ["paid", "check"] : ["paid_earlier", "clock"];
@@ -192,6 +200,7 @@ function final_panel(state) {
   return [
     badge(symbol),
     ...heading(text),
+    IS_OUTAGE && h("p", {}, t("outage")),
     link && link.receipt && receipt_table(link.receipt),
     page.return_url && h("a.primary", { id: "return", href: page.return_url }, t("back", page.merchant)),
     can_retry && h(page.return_url ? "a.quiet" : "a.primary", { href: page.again || "" }, t("retry")),
@@ -201,7 +210,7 @@ function final_panel(state) {
 
 /** @param {string} state */
 function panel(state) {
-  if (state == "open") return [previous_notice(), ...(ui.asking ? question_panel(ui.asking) : open_panel())];
+  if (state == "open") return [...previous_notices(), ...(ui.asking ? question_panel(ui.asking) : open_panel())];
   if (!IN_PROGRESS.includes(state)) return final_panel(state);
   if (link.cancelled) return final_panel("cancelled");
   if (ui.confirmed) return [badge("spin"), ...heading("confirming")];
@@ -212,8 +221,10 @@ function panel(state) {
 /** @param {string} key */
 function error_notice(key) {
   const max = page.max_amount || "";
-  const value = { amount_too_large: money(max), amount_invalid: max.includes(".") ? "12.50" : "12" }[key] || ui.detail;
-  return h("div.notice", { id: "error", role: "alert" }, icon("alert"), t(key, value.replace(/\|/g, " ")).split("|").pop());
+  const example = max.includes(".") ? "12.50" : "12";
+  const value = { amount_too_large: money(max), amount_currency: link.currency }[key] || (key.startsWith("amount") ? example : ui.detail);
+  const text = t(key, value.replace(/\|/g, " ")).split("|").pop();
+  return h("div.notice", { id: "error", role: "alert" }, icon("alert"), ui.offline ? `${text} ${t("outage")}` : text);
 }
 
 const footer = () => [

@@ -3,11 +3,13 @@
 import { html, nothing } from "./lit-html.js";
 import { address } from "./address.js";
 import { Failure, get, new_id, post, watch } from "./api.js";
+import { currency_field, proposed_of, understood } from "./currency.js";
 import { ask } from "./dialog.js";
-import { count, maximum_label } from "./format.js";
+import { count, maximum_label, parse_amount } from "./format.js";
 import { t } from "./language.js";
-import { IS_WECHAT, back_link, cash, loaded, typed_amount } from "./parts.js";
-import { DAY_MS, moment } from "./time.js";
+import { IS_WECHAT, back_link, cash, loaded } from "./parts.js";
+import { merchant } from "./session.js";
+import { DAY_MS, moment, plus_days, today } from "./time.js";
 import { aside, badge, empty, field, heading, print_button, select, written } from "./widgets.js";
 
 /** @typedef {{ id: string, store: string, currency: string, amount?: number, max_amount?: number, ends_ms?: number, tags?: Record<string, string> }} Code */
@@ -22,21 +24,28 @@ const name_of = ({ id, store }) => (store ? `${store} (${id})` : id);
 /** @param {Code} code @returns {Outcome} */
 const ready = ({ id }) => ["good", html`<span>${t("The new code is ready.")}</span><a class="button" href=${address("poster", { id })}>${t("Show poster")}</a>`];
 
-/** @param {string} suggested The currency. @param {() => void} after */
-function create(suggested, after) {
+/** @param {AbortSignal} signal @returns {Promise<import("./currency.js").Currencies>} */
+async function load_currencies(signal) {
+  const routed = merchant.currencies ?? [], last = { state: "PAID", from: plus_days(today(), -90), limit: 1 };
+  const page = routed.length === 1 ? undefined : await get("/payments", last, signal).catch(() => undefined);
+  return { routed, last_sale: page?.lines[0]?.currency ?? "" };
+}
+
+/** @param {import("./currency.js").Currencies} currencies @param {() => void} after */
+function create(currencies, after) {
   const request_id = new_id();
   /** @param {Query} values */
   async function run({ store, kind, amount, currency: code }) {
-    const currency = code.toUpperCase(), minor = amount ? typed_amount(amount, currency) : undefined;
+    const currency = code.toUpperCase(), minor = amount ? parse_amount(amount, currency) : undefined;
     if (minor === 0) throw new Failure("input", t("Enter more than 0."));
     return ready(await post("/codes", { request_id, store, currency, [kind]: minor }));
   }
   ask({
     title: t("New code"),
-    body: ({ kind, currency: chosen = suggested }) => html`${field(t("Store, as customers will see it"), "store", { required: true, max: 32 })}
+    body: ({ kind, amount, currency = proposed_of(currencies) }) => html`${field(t("Store, as customers will see it"), "store", { required: true, max: 32 })}
       ${select(t("Amount"), "kind", [["max_amount", t("Entered by the customer")], ["amount", t("Fixed")]])}
-      ${field(kind === "amount" ? t("Fixed amount") : maximum_label(chosen.toUpperCase()), "amount", { required: kind === "amount", mode: "decimal" })}
-      ${field(t("Currency"), "currency", { value: suggested, required: true, max: 3 })}`,
+      ${field(kind === "amount" ? t("Fixed amount") : maximum_label(currency.toUpperCase()), "amount", { required: kind === "amount", mode: "decimal" })}
+      ${currency_field(currencies)}${understood(amount, currency)}`,
     action: t("Create"),
     run,
     after,
@@ -94,8 +103,12 @@ export function open({ signal }) {
     ? html`<ul class="codes">${[...codes].reverse().sort((a, b) => Number(has_ended(a)) - Number(has_ended(b)))
       .map(code => code_card(code, codes.slice(codes.indexOf(code) + 1), watched.reload))}</ul>`
     : html`<div class="card">${empty(t("No collection codes yet"), t("Create one and print it. Customers scan it with WeChat or Alipay."))}</div>`);
-  const currency = () => watched.value?.codes.slice(-1)[0]?.currency ?? "CNY";
-  const view = () => html`${heading(t("Collection codes"), html`<button class="main" @click=${() => create(currency(), watched.reload)}>${t("New code")}</button>`)}${loaded(watched, content)}`;
+  const currencies = watch(signal, () => load_currencies(signal));
+  const new_button = () => {
+    const { value } = currencies;
+    return value ? html`<button class="main" @click=${() => create(value, watched.reload)}>${t("New code")}</button>` : nothing;
+  };
+  const view = () => html`${heading(t("Collection codes"), new_button())}${loaded(watched, content)}`;
   return { title: t("Collection codes"), view };
 }
 

@@ -3,7 +3,7 @@
 import { html, nothing } from "./lit-html.js";
 import { address, go } from "./address.js";
 import { Failure } from "./api.js";
-import { decimal, parse_amount } from "./format.js";
+import { decimal } from "./format.js";
 import { t } from "./language.js";
 import { redraw } from "./redraw.js";
 import { way_in } from "./session.js";
@@ -19,15 +19,6 @@ const MONTHS_OFFERED = 24;
 export function cash(minor, currency) {
   const sign = `${Number.isSafeInteger(minor) ? "" : "≈"}${minor < 0 ? "−" : ""}`;
   return `${sign}${currency === "CNY" ? "¥" : `${currency}\u00a0`}${decimal(Math.abs(minor), currency)}`;
-}
-
-/** The minor units of a typed amount, which may say that it is in yuan. @param {string} text @param {string} currency */
-export function typed_amount(text, currency) {
-  try {
-    return parse_amount(currency === "CNY" ? text.replace(/^[¥￥]\s*|\s*元$/g, "") : text, currency);
-  } catch {
-    throw new Failure("input", t("Enter an amount like {example}.", { example: decimal(2580, currency) }));
-  }
 }
 
 /** @param {string} currency */

@@ -3,9 +3,9 @@
 import { html, nothing } from "./lit-html.js";
 import { address, go, submitted } from "./address.js";
 import { Failure, file, get, watch } from "./api.js";
-import { is_currency } from "./format.js";
+import { amount_filter } from "./format.js";
 import { IS_CHINESE, t } from "./language.js";
-import { Task, download, failed, loaded, typed_amount } from "./parts.js";
+import { Task, download, failed, loaded } from "./parts.js";
 import { search, signed_amount, state_badge, still_open, time_of } from "./records.js";
 import { merchant, own_store } from "./session.js";
 import { grouped } from "./sums.js";
@@ -52,13 +52,6 @@ function period({ id, ending, from, to, time = "" }) {
   if (!/^\d\d:\d\d$/.test(time) || !ms_of(last, time)) return [{ from: first, to: last }, days_text(first, last)];
   const [start, end] = [-AROUND_MS, AROUND_MS].map(it => ms_of(last, time) + it);
   return [{ from: start, to: end }, `${moment(start)} – ${clock(end)}`];
-}
-
-/** An amount is in yuan, unless it names its currency, as in `500 JPY`. @param {string} text @returns {Parameters} */
-function amount_filter(text) {
-  const currency = text.toUpperCase().match(/[A-Z]{3}/g)?.find(is_currency);
-  const minor = typed_amount(currency ? text.toUpperCase().replace(currency, "").trim() : text, currency ?? "CNY");
-  return { currency, amount_min: minor, amount_max: minor };
 }
 
 /** @param {Query} query @returns {Parameters} */

@@ -3,9 +3,9 @@
 import { html, nothing } from "./lit-html.js";
 import { Failure, get, new_id, payment_path, post } from "./api.js";
 import { ask } from "./dialog.js";
-import { decimal } from "./format.js";
+import { decimal, parse_amount } from "./format.js";
 import { t } from "./language.js";
-import { Task, cash, explained, typed_amount, unit } from "./parts.js";
+import { Task, cash, explained, unit } from "./parts.js";
 import { Pending } from "./pending.js";
 import { kept, merchant, refund_limit } from "./session.js";
 import { facts, field, notice } from "./widgets.js";
@@ -23,7 +23,7 @@ const over_limit = currency =>
 
 /** @param {Refundable} refundable @param {Query} values */
 function checked_amount({ currency, seen_refunded, refundable }, values) {
-  const amount = typed_amount(values.amount, currency);
+  const amount = parse_amount(values.amount, currency);
   if (!amount || amount > refundable) throw new Failure("input", t("Enter more than 0, and at most {amount}.", { amount: cash(refundable, currency) }));
   if (seen_refunded + amount > refund_limit(currency)) throw new Failure("input", over_limit(currency));
   if (new TextEncoder().encode(values.reason).length > REASON_BYTES_MAX) throw new Failure("input", t("The reason has at most 80 letters, or 26 Chinese characters."));

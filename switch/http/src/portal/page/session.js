@@ -5,7 +5,7 @@ import { tab_storage } from "./browser.js";
 /**
  * @typedef {{ token: string, mch_id: string, user: string, store?: string, refund_limits: Record<string, number>, codes: boolean,
  *   return_url?: string }} Session
- * @typedef {{ mch_id: string, name: string, suspended: boolean, utc_offset: string }} Merchant
+ * @typedef {{ mch_id: string, name: string, suspended: boolean, utc_offset: string, currencies?: string[] }} Merchant
  * @typedef {{ session?: Session, ticket?: string, ended?: "session" | "ticket" | "link" | "logout", return_url?: string }} Kept
  */
 
