@@ -19,7 +19,9 @@ fn support_finds_payments_and_exports_them() {
     names_are_searched(&mut desk);
     names_are_typed(&mut desk);
     search_text_is_parsed(&mut desk);
+    typed_amounts_are_parsed(&mut desk);
     amounts_are_searched(&mut desk);
+    other_words_are_ignored(&mut desk);
     the_export_is_readable(&mut desk, &before_refund);
     stores_and_last_digits_are_searched(&mut desk);
     an_incomplete_export_fails(&mut desk);
@@ -138,7 +140,7 @@ fn search_text_is_parsed(desk: &mut Desk) {
         ("２５。８０　１４：３０左右", "25.80||14:30|2026-03-10|"),
         ("昨天下午2点半 7号店 26元", "26|CNY|14:30|2026-03-09|7号店"),
         ("1,200 JPY 9 pm at Tea House", "1,200|JPY|21:00|2026-03-09|Tea House"),
-        ("12月31日 ￥25.8", "25.8|CNY||2025-12-31|"),
+        ("12月31日 ￥25.8", "25.8|||2025-12-31|"),
         ("2026-01-02 8:05:59 30 M000001", "30||08:05|2026-01-02|M000001"),
         ("1点点 25.8 rmb 14:30.", "25.8|CNY|14:30|2026-03-10|1点点"),
         ("25块8", "25.8|CNY|||"),
@@ -146,6 +148,14 @@ fn search_text_is_parsed(desk: &mut Desk) {
         ("25元3号店", "25|CNY|||3号店"),
         ("昨天 尾号0427 望京店", "|||2026-03-09|望京店尾号0427"),
         ("14:30 尾号0427", "||14:30|2026-03-10|尾号0427"),
+        ("8 Jan, 05:27 25.80", "25.80||05:27|2026-01-08|"),
+        ("25.80 CNY 30 Sept 2025, 05:27:10", "25.80|CNY|05:27|2025-09-30|"),
+        ("Dec 31 HK$48.50", "48.50|HKD||2025-12-31|"),
+        ("6,95", "6,95||||"),
+        ("晚上12点半 25.80", "25.80||00:30|2026-03-10|"),
+        ("前天晚上12点半 25.80", "25.80||00:30|2026-03-09|"),
+        ("昨晚11点 25.80", "25.80||23:00|2026-03-09|"),
+        ("中午12点半 25.80", "25.80||12:30|2026-03-10|"),
         ("2580", ""),
         ("123CNY", ""),
         ("M000001 2026-01-02-7", ""),
@@ -154,6 +164,47 @@ fn search_text_is_parsed(desk: &mut Desk) {
         let clues = format!("it.read_clues('{text}', Date.parse('2026-03-10T16:00'))");
         let read = call(desk, "clues", &format!("Object.values({clues} ?? []).join('|')"));
         assert_eq!(read, expected, "{text}");
+    }
+}
+
+fn typed_amounts_are_parsed(desk: &mut Desk) {
+    for case in include_str!("../../../web/shared/amounts.tsv").lines().skip(1) {
+        let [currency, typed, expected, _] = Vec::from_iter(case.split('\t'))[..] else {
+            panic!("{case}")
+        };
+        let parsed =
+            call(desk, "format", &format!("`${{it.parse_amount('{typed}', '{currency}')}}`"));
+        let message = match expected {
+            "invalid" => "error: Enter an amount like",
+            "comma" => "error: The comma is unclear",
+            "decimals" => "error: Too many decimals",
+            "currency" => "is another currency",
+            "too_large" => "error: The maximum amount",
+            minor => {
+                assert_eq!(parsed, minor, "{case}");
+                continue;
+            }
+        };
+        assert!(parsed.as_str().unwrap().contains(message), "{case}: {parsed}");
+    }
+    let proposals = "[['CNY'], ['CNY', 'HKD'], ['CNY', 'USD']]\
+                     .map(routed => it.proposed_of({ routed, last_sale: 'HKD' }))";
+    assert_eq!(call(desk, "currency", proposals), json!(["CNY", "HKD", ""]));
+}
+
+fn other_words_are_ignored(desk: &mut Desk) {
+    for (text, expected, ignored) in [
+        ("500", "500 JPY Paid yen", ""),
+        ("25.80 微信", LONG_ID, "微信"),
+        ("25.80 朝阳 via wechat", LONG_ID, "via wechat"),
+        ("25.80 微信 order-404", "with the ID order-404", "25.80 微信"),
+        ("25.80 微信 dinar", "1.250 KWD", "25.80 微信"),
+    ] {
+        desk.visit(&format!("search?q={text}"));
+        desk.page.shows("main", expected);
+        if !ignored.is_empty() {
+            desk.page.shows("main", &format!("Ignored in this search: {ignored}"));
+        }
     }
 }
 

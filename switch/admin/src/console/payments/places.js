@@ -14,6 +14,8 @@ import { aside, card, items, merchant_link, written } from "./parts.js";
  */
 
 const STORES_SHOWN = 20;
+/** Each word costs three searches. */
+const WORDS_MAX = 6;
 /** @type {Places} */
 export const NOWHERE = { name: "", merchants: { ids: [], total: 0 }, stores: [], total: 0 };
 
@@ -33,6 +35,20 @@ export async function find_places(name, signal) {
   const tagged = (await tagged_stores(name, signal)).filter(({ mch_id }) => !known.some(it => it.mch_id === mch_id && it.name === name));
   const stores = [...tagged, ...known];
   return { name, merchants, stores, total: merchants.total + stores.length };
+}
+
+/** @param {string} text */
+export const words_of = text => text.split(/[\s,;、。]+/).filter(Boolean);
+
+/** Finds the places that a text names, or else those that some of its words name. Returns the other words too. @param {string} text @param {AbortSignal} signal */
+export async function pick_places(text, signal) {
+  const whole = await find_places(text, signal), words = words_of(text), known = [];
+  if (whole.total || words.length < 2) return { places: whole, unknown: whole.total ? [] : words };
+  // One or two letters are part of too many names.
+  for (const word of words.filter(it => !/^\w\w?$/.test(it)).slice(0, WORDS_MAX)) known.push(await find_places(word, signal));
+  const named = known.filter(it => it.total), together = named.length > 1 ? await find_places(named.map(it => it.name).join(" "), signal) : NOWHERE;
+  const places = together.total ? together : named[0] ?? NOWHERE;
+  return { places, unknown: words.filter(it => !words_of(places.name).includes(it)) };
 }
 
 /** The books' filter for a merchant, or for one of its stores. @returns {Query} */

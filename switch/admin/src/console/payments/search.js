@@ -4,14 +4,14 @@ import { html, nothing } from "./lit-html.js";
 import { address, payment_address } from "./address.js";
 import { get, site_now, watch } from "./api.js";
 import { gaps, parameters, span_text } from "./books.js";
-import { read_clues, read_suffix } from "./clues.js";
+import { is_id, read_clues, read_suffix } from "./clues.js";
 import { day_of, money } from "./format.js";
 import { by_code, rich, t } from "./language.js";
 import { unused_link_card } from "./links.js";
 import { merchant_label } from "./names.js";
 import { aside, card, empty, heading, loaded, merchant_link, notice, order_link, silent_sites, table, time, translated, written } from "./parts.js";
 import { columns } from "./payments.js";
-import { NOWHERE, find_places, place_cards, place_filter } from "./places.js";
+import { NOWHERE, find_places, pick_places, place_cards, place_filter, words_of } from "./places.js";
 import { listed_state, with_refunds } from "./refunded.js";
 
 /** @import { Clues } from "./clues.js" */
@@ -23,7 +23,7 @@ import { listed_state, with_refunds } from "./refunded.js";
  * @typedef {{ number: string, understood: string, merchant?: string, hits: Hit[], more: boolean, searched: string, complete: boolean,
  *   links?: UnusedLink[], silent: { site: number }[] }} Lookup
  * @typedef {{ filter: Query, lines: Line[], more: boolean, as_of?: number }} Nearby
- * @typedef {{ places: Places, lookup?: Lookup, nearby?: Nearby }} Results
+ * @typedef {{ places: Places, lookup?: Lookup, nearby?: Nearby, id?: string, ignored?: string[] }} Results `id` is yet to be looked up.
  */
 
 /** The last search that led straight to a payment, whose page then says what was understood. */
@@ -60,7 +60,8 @@ function found(lookup, has_others, reload) {
 /** Includes partial captures and open payments, which need queries of their own. @param {Query} filter @param {AbortSignal} signal @returns {Promise<Nearby>} */
 async function find_nearby(filter, signal) {
   const ordered = parameters(filter);
-  const captured = { ...ordered, amount_min: "", amount_max: "", moved_min: ordered.amount_min, moved_max: ordered.amount_max };
+  const captured = { ...ordered, amount_min: "", amount_max: "", amount_decimal: "",
+    moved_min: ordered.amount_min, moved_max: ordered.amount_max, moved_decimal: ordered.amount_decimal };
   const pages = [];
   // Open ones first, so that a payment that finishes meanwhile is not missed.
   for (const query of [{ ...ordered, state: "open" }, ordered, ...(filter.amount ? [captured] : [])]) pages.push(await get("/v1/books/lines", query, signal));
@@ -75,7 +76,7 @@ function nearby_card({ filter, lines, more, as_of }, query, asked_ms) {
   const suffix = filter.id_suffix && `${t("ID ends in")} ${filter.id_suffix}`;
   const understood = [suffix, `${filter.amount} ${filter.currency}`.trim(), span_text(filter), merchant_label(filter.mch), filter.tag_value].filter(Boolean).join(" · ");
   const earlier = filter.from && html`<a class="button" href=${address("search", { ...query, day: day_of(Date.parse(`${filter.from}T12:00`), 1) })}>${t("Previous day")}</a>`;
-  const none = empty(t("No payment matches"), filter.amount && t("Enter the amount before wallet discounts. Add the currency unless it has two decimals, as in 500 JPY."));
+  const none = empty(t("No payment matches"), filter.amount && t("Enter the amount before wallet discounts."));
   return html`${gaps({ as_of }, asked_ms)}${card(t("Payments"), html`<p class="soft">${written(understood)}</p>
     ${more ? notice("wait", t("More payments may match. Add a merchant or a time, or open the full list.")) : nothing}
     ${lines.length ? table(columns(t("Time")), lines) : more ? nothing : none}`,
@@ -91,8 +92,18 @@ async function find_id(q, signal) {
   return { ...lookup, hits: await with_refunds(lookup.hits.map(hit => ({ ...hit, moved: hit.moved ?? hit.amount }))) };
 }
 
+/** The ID among a search's words, if any. One of letters alone is recognised only if it exists. @param {string} text @param {string[]} unknown @param {AbortSignal} signal */
+async function id_among(text, unknown, signal) {
+  if (unknown.some(is_id)) return words_of(text).filter(is_id).join(" ");
+  for (const word of unknown.filter(it => /^[a-z-]+$/i.test(it))) if (is_found(await find_id(word, signal))) return word;
+  return "";
+}
+
+/** @param {string[]} [words] */
+const ignored_text = words => (words?.length ? rich("Ignored in this search: {words}", { words: written(words.join(" ")) }) : "");
+
 /**
- * Searches by amount, time or last digits, unless the name beside them means several places or none.
+ * Searches by amount, time or last digits, unless the words beside them hold an ID or name several places.
  * @param {Query} query `day`, `mch` and `store` refine it. @param {Clues | undefined} clues @param {AbortSignal} signal @returns {Promise<Results>}
  */
 async function find_by_clues({ q, day, mch, store }, clues, signal) {
@@ -101,15 +112,17 @@ async function find_by_clues({ q, day, mch, store }, clues, signal) {
   const is_name = split.id_suffix && split.name && !split.is_marked && (await find_places(text, signal)).total;
   const { id_suffix, name } = is_name ? { id_suffix: "", name: text } : split;
   if (!clues && !id_suffix) return { places: NOWHERE };
-  if (name && !mch) {
-    const places = await find_places(name, signal), [only] = places.merchants.ids;
+  const { places, unknown: ignored } = await pick_places(name, signal), [only] = places.merchants.ids;
+  const id = await id_among(name, ignored, signal);
+  if (id) return { places: NOWHERE, id };
+  if (places.total && !mch) {
     // A merchant covers its own stores.
-    if (places.total - places.stores.filter(it => it.mch_id === only).length !== 1) return { places };
+    if (places.total - places.stores.filter(it => it.mch_id === only).length !== 1) return { places, ignored };
     [mch, store] = only ? [only, ""] : [places.stores[0].mch_id, places.stores[0].name];
   }
   const { amount = "", currency = "", time = "", day: named_day = "" } = clues ?? {};
   const filter = { amount, currency, time, id_suffix, from: day || named_day, to: day || named_day, ...place_filter(mch, store) };
-  return { places: NOWHERE, nearby: await find_nearby(filter, signal) };
+  return { places: NOWHERE, nearby: await find_nearby(filter, signal), ignored };
 }
 
 /** @param {Query} query @param {AbortSignal} signal @returns {Promise<Results>} */
@@ -117,29 +130,31 @@ async function search(query, signal) {
   const { q } = query, clues = read_clues(q);
   // Names such as "9.9元店" or "7号店" also read as an amount or an ID. IDs alone skip this scan.
   const named = (clues ? clues.merchant && !read_suffix(q).is_marked : !/^[\w|*-]{12,}$/.test(q)) ? await find_places(q, signal) : undefined;
-  if (clues && !named?.total) {
-    const results = await find_by_clues(query, clues, signal);
-    if (results.nearby || results.places.total) return results;
-  }
-  const lookup = await find_id(clues && !named?.total ? clues.merchant : q, signal), has_match = is_found(lookup);
+  const by_clues = clues && !named?.total ? await find_by_clues(query, clues, signal) : undefined;
+  if (by_clues && !by_clues.id) return by_clues;
+  const id = by_clues?.id ?? q, lookup = await find_id(id, signal), has_match = is_found(lookup);
   // Four digits may also be a whole order ID, which is found even without the books.
   const by_suffix = clues ? undefined : await find_by_clues(query, undefined, signal).catch(error => (has_match ? undefined : Promise.reject(error)));
-  const nearby = has_match && !by_suffix?.nearby?.lines.length ? undefined : by_suffix?.nearby;
+  const as_amount = { amount: q, currency: "", time: "", day: "", merchant: "" };
+  const by_amount = !has_match && /^[1-9]\d{0,6}$/.test(q) && !by_suffix?.nearby?.lines.length ? await find_by_clues(query, as_amount, signal).catch(() => undefined) : undefined;
+  const nearby = [by_suffix?.nearby, by_amount?.nearby].find(it => it?.lines.length) ?? (has_match ? undefined : by_suffix?.nearby);
+  const ignored = by_clues ? words_of(words_of(id).reduce((rest, word) => rest.replace(word, " "), q.normalize("NFKC"))) : has_match && !nearby ? [] : by_suffix?.ignored;
   const places = lookup?.merchant ? { ...NOWHERE, name: q, merchants: { ids: [lookup.merchant], total: 1 }, total: 1 }
     : by_suffix?.places.total ? by_suffix.places : named ?? (has_match ? NOWHERE : await find_places(q, signal));
   // A short order ID is often part of some merchant's ID or account, which is no reason to stop here.
   const is_ambiguous = lookup?.merchant || lookup?.links || nearby || (places.total && /\D/.test(q));
   if (lookup?.hits.length === 1 && !is_ambiguous && !signal.aborted) {
-    led_to = { address: payment_address(lookup.hits[0]), understood: summary(lookup) };
+    led_to = { address: payment_address(lookup.hits[0]), understood: html`${summary(lookup)}${aside(ignored_text(ignored))}` };
     location.replace(led_to.address);
   }
-  return { lookup, places, nearby };
+  return { lookup, places, nearby, ignored };
 }
 
 /** @param {Visit} visit @returns {Page} */
 export function open({ query, signal }) {
   const asked_ms = site_now(), results = watch(signal, () => search({ q: "", ...query }, signal));
-  const view = () => html`${heading(rich("Search for “{text}”", { text: written(query.q) }))}${loaded(results, ({ places, lookup, nearby }) => html`
+  const view = () => html`${heading(rich("Search for “{text}”", { text: written(query.q) }))}${loaded(results, ({ places, lookup, nearby, ignored }) => html`
+    ${ignored?.length ? notice("wait", html`<span>${ignored_text(ignored)}</span>`) : nothing}
     ${nearby ? nearby_card(nearby, query, asked_ms) : nothing}${place_cards(places, query)}
     ${lookup ? found(lookup, places.total > 0 || !!nearby, results.reload)
       : places.total || nearby ? nothing : html`<div class="card">${empty(t("No merchant or store matches"), written(query.q))}</div>`}`)}`;
