@@ -246,6 +246,9 @@ fn books_whose_disk_hangs_raise_an_alarm_and_hold_up_no_payment() {
         std::thread::sleep(Duration::from_millis(500));
         is_raised(&deployment, "BooksBehind")
     });
+    let alarms = deployment.status().unwrap()["alarms"].to_string();
+    let command = format!("curl -sS {}/metrics", deployment.admin_address(1));
+    assert!(alarms.contains(&command), "{alarms}");
     paid(&deployment, "late", 200);
     assert_eq!(deployment.metric("books_lines_total"), 0);
     fs::write(&pipe, "no state").unwrap();

@@ -165,7 +165,7 @@ fn onboard(page: &mut Browser, deployment: &Deployment, wallet: &Wallet) {
         page.click("下一步");
         page.shows("dialog .told", "未录入 APIv2 密钥");
         page.click("确认新建");
-        page.shows("dialog .told", outcome);
+        page.shows("dialog :is(.told, .problem)", outcome);
     };
     page.visit("merchants");
     page.click("新建商户");

@@ -103,7 +103,7 @@ fn onboard(page: &mut Browser, deployment: &Deployment, [wechat, alipay]: &[Wall
     let submit = |page: &mut Browser, outcome: &str| {
         page.click("Review");
         page.click("Create the merchant");
-        page.shows("dialog .told", outcome);
+        page.shows("dialog :is(.told, .problem)", outcome);
     };
     page.visit("merchants");
     page.click("New merchant");

@@ -310,6 +310,16 @@ fn a_manual_refund_is_to_be_decided_before_it_is_paid(desk: &mut Desk) {
 fn two_operators_decide_and_one_alone_cannot(desk: &mut Desk, first: &Tab) {
     let state = |desk: &Desk| desk.caller.send("GET", IN_DOUBT, "").json()["state"].take();
     desk.page.switch_to(first);
+    desk.visit("decide");
+    for button in ["中文", "判定", "已扣款"] {
+        desk.page.click(button);
+    }
+    desk.page.fill("note", "OPS-1");
+    desk.page.click("下一步");
+    desk.page.shows("dialog .told", "CNY）将判定为“已扣款”");
+    desk.page.click("取消");
+    desk.page.click("English");
+    desk.page.shows("main", "To decide");
     desk.decide("Decide", "The money moved", "OPS-1", "Nothing is decided yet.");
     desk.log_in("admin");
     desk.decide("Change my choice", "The money moved", MARKUP, "Nothing is decided yet.");

@@ -56,8 +56,8 @@ export const offset_of = query => query.utc_offset || offset_on(span(query).to |
 /** The hour around a view's time. The site applies the time zone. @param {Query} query */
 function around(query) {
   const { from, to } = span(query), at_ms = Date.parse(`${to}T${query.time.normalize("NFKC").padStart(5, "0")}Z`);
-  if (from !== to) throw new Failure("input", t("To search by time, choose a single day"));
-  if (Number.isNaN(at_ms)) throw new Failure("input", t("Enter a valid day, and a time like 14:30"));
+  if (from !== to) throw new Failure("input", t("To search by time, choose a single day")).at("time");
+  if (Number.isNaN(at_ms)) throw new Failure("input", t("Enter a valid day, and a time like 14:30")).at("time");
   const local = (/** @type {number} */ ms) => new Date(ms).toISOString().slice(0, 16);
   return { from: local(at_ms - ABOUT_MS), to: local(at_ms + ABOUT_MS + 60_000) };
 }
@@ -66,9 +66,9 @@ function around(query) {
 export function parameters(query) {
   const { mch, kind, state, channel, account, method, scene, id_suffix, tag, tag_value } = query;
   const currency = query.currency?.toUpperCase() ?? "";
-  if (!tag !== !tag_value) throw new Failure("input", t("To filter by tag, enter both its name and its value"));
-  const [amount_min, amount_max, moved_min, moved_max] = [query.amount_min, query.amount_max, query.moved_min, query.moved_max]
-    .map(text => text && parse_amount(text, currency));
+  if (!tag !== !tag_value) throw new Failure("input", t("To filter by tag, enter both its name and its value")).at(tag ? "tag_value" : "tag");
+  const [amount_min, amount_max, moved_min, moved_max] = ["amount_min", "amount_max", "moved_min", "moved_max"]
+    .map(name => query[name] && parse_amount(query[name], currency, name));
   const exact = query.amount ? amount_filter(query.amount, currency) : {};
   const tagged = tag ? { [`tag.${tag}`]: tag_value } : {};
   return { ...(query.time ? around(query) : span(query)), utc_offset: offset_of(query), mch, kind, state, channel, account, method, scene, currency, id_suffix,
@@ -108,7 +108,8 @@ function days(page, query) {
 
 /** The form of the filters. @param {"payments" | "totals"} page @param {Query} query */
 export function filters(page, query) {
-  const text = (/** @type {string} */ label, /** @type {string} */ name, hint = "") => field(label, name, { value: query[name], hint });
+  const text = (/** @type {string} */ label, /** @type {string} */ name, hint = "") =>
+    field(label, name, { value: query[name], hint, check: name === "currency" ? undefined : (_, values) => parameters(values) });
   const any = (/** @type {string} */ label, /** @type {string} */ name, /** @type {[string, string][]} */ options) =>
     select(label, name, [["", t("Any")], ...options], query[name]);
   /** @type {[string, string][]} */

@@ -20,10 +20,10 @@ const ROWS_MAX = 200;
 
 /** The current month ends with yesterday. @param {string} month */
 function period(month) {
-  if (!/^\d{4}-(0[1-9]|1[0-2])$/.test(month)) throw new Failure("input", t("Enter a month such as 2026-12"));
+  if (!/^\d{4}-(0[1-9]|1[0-2])$/.test(month)) throw new Failure("input", t("Enter a month such as 2026-12")).at("month");
   const [year, number] = month.split("-").map(Number), last = new Date(Date.UTC(year, number, 0)).toISOString().slice(0, 10);
   const from = `${month}-01`, to = [last, bill_day(1)].sort()[0];
-  if (to < from) throw new Failure("input", t("No day of this month is over yet"));
+  if (to < from) throw new Failure("input", t("No day of this month is over yet")).at("month");
   return { from, to };
 }
 
@@ -68,7 +68,7 @@ export function open({ query: { month = bill_day(Number(bill_day(0).slice(8))).s
     download.button(t("Save as CSV"), `statements_${from}_${to}.csv`, () => file("/v1/statements/export", { from, to, accepted_from_books, lang: IS_CHINESE ? "zh" : "en" }));
   const view = () => html`${reconciliation_heading("month", watched.value?.complete ? save(watched.value) : nothing)}
     ${filter_form("month", html`
-      ${field(t("Month"), "month", { value: month, type: "month", required: true })}<button>${t("Apply")}</button>`)}
+      ${field(t("Month"), "month", { value: month, type: "month", required: true, check: period })}<button>${t("Apply")}</button>`)}
     ${download.notice()}${reconciler.notice()}${loaded(watched, value => shown(value, reconciler))}`;
   return { title: t("Month end"), view };
 }

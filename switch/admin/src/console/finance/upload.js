@@ -22,7 +22,7 @@ async function compressed(file) {
 /** @param {Query} values @param {number} [site] @returns {Promise<Outcome>} */
 async function upload({ account, day }, site) {
   const file = await compressed(/** @type {File} */ (form_data().get("bill"))).catch(unreadable_file);
-  if (file.size > BYTES_MAX) throw new Failure("input", t("The file is larger than 48 MiB."));
+  if (file.size > BYTES_MAX) throw new Failure("input", t("The file is larger than 48 MiB.")).at("bill");
   const id = { site: site ?? await usual_site(account), service: "csv", account, day };
   let run = await post(with_query("/v1/bills/upload", id), file);
   while (run.finished < run.total) run = await poll(id.site, run);

@@ -37,7 +37,7 @@ const form = (currencies, { kind, amount, currency = proposed_of(currencies) }) 
 /** @param {string} text */
 const parse_tags = text => Object.fromEntries(text.split(/[,，]/).map(pair => {
   const [, name, value] = /^([^=]+)=(.+)$/.exec(pair) ?? [];
-  if (!name) throw new Failure("input", t("Enter tags like table=7, floor=2"));
+  if (!name) throw new Failure("input", t("Enter tags like table=7, floor=2")).at("tags");
   return [name.trim(), value.trim()];
 }));
 

@@ -120,7 +120,8 @@ export function key_fields(set, values, stored, required = !stored, default_appi
 }
 
 /** Names a field as the form does. @param {string} set @param {string} message */
-const rejected = (set, message) => new Failure("input", `${set_name(set)}: ${message.replace(/^[\w.]+(?=: )/, name => key_label(set, name))}`);
+const rejected = (set, message) => new Failure("input", `${set_name(set)}: ${message.replace(/^[\w.]+(?=: )/, name => key_label(set, name))}`)
+  .at(`${set}.${message.split(": ")[0]}`);
 
 /** The site's rejection of a field, in the console's language. @param {string} set @param {Failure} failure */
 function rejected_by_site(set, { reason, message }) {

@@ -52,7 +52,7 @@ const value_of = (limits, { key, currency }) => limits.currency?.[currency]?.[ke
 
 /** @param {Merchant} merchant @param {Limit} limit @param {Query} values */
 function limit_request({ id }, { key, currency }, { value, span }) {
-  if (!currency && !/^\d{1,15}$/.test(ungrouped(value))) throw new Failure("input", t("Enter a whole number"));
+  if (!currency && !/^\d{1,15}$/.test(ungrouped(value))) throw new Failure("input", t("Enter a whole number")).at("value");
   const wanted = currency ? parse_amount(value, currency, "value") : Number(ungrouped(value));
   return { wanted, body: { mch: id, [key]: wanted, currency: currency || undefined, for_ms: Number(span) || undefined } };
 }

@@ -21,7 +21,7 @@ const issue = (verb, mch, after) => ask({
   action: verb === "reset" ? t("Reset link") : t("Create link"),
   is_grave: verb === "reset",
   run: async ({ days }) => {
-    if (!/^[1-9]\d*$/.test(days) || Number(days) > 366) throw new Failure("input", t("Enter 1 to 366 days"));
+    if (!/^[1-9]\d*$/.test(days) || Number(days) > 366) throw new Failure("input", t("Enter 1 to 366 days")).at("days");
     const { url, expires_ms } = await post(`/v1/merchant/portal-link/${verb}`, { mch, valid_ms: Number(days) * DAY_MS });
     return ["good", t("Expires {time}", { time: minute(expires_ms) }),
       html`<p class="long">${copyable(url)}</p>${notice("wait", t("Copy this now. It is shown only once."))}`];

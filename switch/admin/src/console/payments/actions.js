@@ -36,7 +36,7 @@ function capture(story, after) {
   const { currency } = story, authorised = money(story.amount, currency);
   const checked = (/** @type {string} */ typed) => {
     const amount = parse_amount(typed, currency);
-    if (!amount || amount > story.amount) throw new Failure("input", t("Enter more than 0, and at most {amount}", { amount: authorised }));
+    if (!amount || amount > story.amount) throw new Failure("input", t("Enter more than 0, and at most {amount}", { amount: authorised })).at("amount");
     return amount;
   };
   ask({

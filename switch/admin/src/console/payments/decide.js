@@ -102,7 +102,9 @@ function decide(item, after) {
     preview: async values => {
       const { done } = await post("/v1/decide/check", request(item, values));
       const choice = choices(item).find(([value]) => value === values.choice)?.[1];
-      return translated(by_code("decision.preview", { choice, id: item.out_refund_no ?? item.out_trade_no, amount: money(request(item, values).amount ?? (values.choice !== "--not-moved" && item.said?.moved || item.amount), item.currency) }), `Once two operators have chosen this, ${done}. This cannot be undone.`);
+      const minor = request(item, values).amount ?? ((values.choice !== "--not-moved" && item.said?.moved) || item.amount);
+      const translation = by_code("decision.preview", { choice, id: item.out_refund_no ?? item.out_trade_no, amount: money(minor, item.currency) });
+      return translated(translation, `Once two operators have chosen this, ${done}. This cannot be undone.`);
     },
     action: t("Send my decision"),
     run: async values => {

@@ -28,13 +28,13 @@ const sharing_notice = story => (shared_sum(story) ? notice("wait",
 /** @param {Story} story @param {Query} values */
 function checked_amount(story, values) {
   const { currency, refunded, reserved } = story, amount = parse_amount(values.amount, currency), left = refundable(story);
-  if (!amount || amount > left) throw new Failure("input", t("Enter more than 0, and at most {amount}", { amount: money(left, currency) }));
+  if (!amount || amount > left) throw new Failure("input", t("Enter more than 0, and at most {amount}", { amount: money(left, currency) })).at("amount");
   const limit = may_change() ? Infinity : session()?.refund_limits?.[currency] ?? 0;
   if (refunded + reserved + amount > limit) {
-    throw new Failure("input", t("Your limit is {amount} for each payment, including earlier refunds. Ask an operator", { amount: money(limit, currency) }));
+    throw new Failure("input", t("Your limit is {amount} for each payment, including earlier refunds. Ask an operator", { amount: money(limit, currency) })).at("amount");
   }
   if (new TextEncoder().encode(values.reason).length > REASON_BYTES_MAX) {
-    throw new Failure("input", t("The reason has at most 80 letters, or 26 Chinese characters"));
+    throw new Failure("input", t("The reason has at most 80 letters, or 26 Chinese characters")).at("reason");
   }
   return amount;
 }

@@ -19,7 +19,7 @@ const recorded = ({ refunds }, origin) => refunds.filter(it => it.origin === ori
 function checked_total(story, values) {
   const { currency, moved } = story, total = parse_amount(values.total, currency, "total"), before = recorded(story, values.origin);
   if (total && total > before && total <= moved) return total;
-  throw new Failure("input", t("Enter more than {least}, and at most {most}", { least: money(before, currency), most: money(moved, currency) }));
+  throw new Failure("input", t("Enter more than {least}, and at most {most}", { least: money(before, currency), most: money(moved, currency) })).at("total");
 }
 
 /** @param {Story} story @param {Query} values */

@@ -37,7 +37,7 @@ function create(currencies, after) {
   /** @param {Query} values */
   async function run({ store, kind, amount, currency: code }) {
     const currency = code.toUpperCase(), minor = amount ? parse_amount(amount, currency) : undefined;
-    if (minor === 0) throw new Failure("input", t("Enter more than 0."));
+    if (minor === 0) throw new Failure("input", t("Enter more than 0.")).at("amount");
     return ready(await post("/codes", { request_id, store, currency, [kind]: minor }));
   }
   ask({
@@ -61,7 +61,7 @@ const reset = (code, after) => ask({
   action: t("Replace"),
   async run({ days }) {
     // No default is safe: a stolen code must stop, and a poster on the counter must not.
-    if (!days) throw new Failure("input", t("Choose when the old code stops working."));
+    if (!days) throw new Failure("input", t("Choose when the old code stops working.")).at("days");
     return ready(await post(`${code_path(code.id)}/reset`, { grace_ms: Number(days) * DAY_MS }));
   },
   after,

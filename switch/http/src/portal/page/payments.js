@@ -1,7 +1,7 @@
 // Payments and refunds: the search by amount, time or ID, and its export.
 
 import { html, nothing } from "./lit-html.js";
-import { address, go, submitted } from "./address.js";
+import { address, go } from "./address.js";
 import { Failure, file, get, watch } from "./api.js";
 import { amount_filter } from "./format.js";
 import { IS_CHINESE, t } from "./language.js";
@@ -10,7 +10,7 @@ import { search, signed_amount, state_badge, still_open, time_of } from "./recor
 import { merchant, own_store } from "./session.js";
 import { grouped } from "./sums.js";
 import { clock, day_of, day_text, days_text, moment, ms_of, plus_days, today, valid_day } from "./time.js";
-import { aside, empty, field, heading, notice, select, tabs, written } from "./widgets.js";
+import { aside, checked, empty, field, heading, notice, select, tabs, written } from "./widgets.js";
 import { KINDS, SCENES, wallet_name, word } from "./words.js";
 
 /** @import { Parameters } from "./address.js" */
@@ -73,8 +73,8 @@ const store_picker = chosen =>
 
 /** @param {Query} query */
 const form = ({ amount, id, from, to, time, store, scene, view }) => html`
-  <form class="card search" role="search" @submit=${submitted(values => go(address("payments", { ...values, id: typed_id(values.id), view })))}>
-    ${field(t("Amount"), "amount", { value: amount, mode: "decimal", hint: "0.00" })}
+  <form novalidate class="card search" role="search" @submit=${checked(values => go(address("payments", { ...values, id: typed_id(values.id), view })))}>
+    ${field(t("Amount"), "amount", { value: amount, mode: "decimal", hint: "0.00", check: text => amount_filter(text) })}
     ${field(t("Transaction or order ID"), "id", { value: id, max: 96, hint: t("or transaction's last 4") })}<button class="main">${t("Search")}</button>
     <details ?open=${!!(from || to || time || store || scene)}><summary>${t("More filters")}</summary><div class="fields">
       ${field(t("First day"), "from", { value: from, type: "date" })}${field(t("Last day"), "to", { value: to, type: "date" })}

@@ -24,9 +24,9 @@ const over_limit = currency =>
 /** @param {Refundable} refundable @param {Query} values */
 function checked_amount({ currency, seen_refunded, refundable }, values) {
   const amount = parse_amount(values.amount, currency);
-  if (!amount || amount > refundable) throw new Failure("input", t("Enter more than 0, and at most {amount}.", { amount: cash(refundable, currency) }));
-  if (seen_refunded + amount > refund_limit(currency)) throw new Failure("input", over_limit(currency));
-  if (new TextEncoder().encode(values.reason).length > REASON_BYTES_MAX) throw new Failure("input", t("The reason has at most 80 letters, or 26 Chinese characters."));
+  if (!amount || amount > refundable) throw new Failure("input", t("Enter more than 0, and at most {amount}.", { amount: cash(refundable, currency) })).at("amount");
+  if (seen_refunded + amount > refund_limit(currency)) throw new Failure("input", over_limit(currency)).at("amount");
+  if (new TextEncoder().encode(values.reason).length > REASON_BYTES_MAX) throw new Failure("input", t("The reason has at most 80 letters, or 26 Chinese characters.")).at("reason");
   return amount;
 }
 
