@@ -72,7 +72,7 @@ fn start(sites: u8) -> (Shop, Wallet, [Process; 2]) {
     let wallet = cluster.deployment.wallet_for_codes();
     let (cluster, channel) = cluster.serve();
     cluster.admin(1, &["account", SHOP, "alipay", &wallet.account(0)]);
-    let server = cluster.deployment.apiserver();
+    let server = cluster.deployment.api_server();
     (Shop::open(cluster), wallet, [channel, server])
 }
 
