@@ -40,9 +40,7 @@ static SCRIPT: LazyLock<String> = LazyLock::new(|| {
     // A literal `</script>` in a string would end the element.
     let wallets = json!(BTreeMap::from_iter(wallets())).to_string().replace('<', "\\u003c");
     let table = format!("const WALLETS = {wallets};");
-    // The page has a size budget. No text has these between spaces.
-    let operators = ["=", "==", "!=", "=>", "&&", "||", "?", ":", "+"].iter();
-    let code = operators.fold(lines.join("\n"), |code, it| code.replace(&format!(" {it} "), it));
+    let code: String = lines.into_iter().map(shortened).collect();
     format!("'use strict';{{{}}}", code.replace("const WALLETS={};", &table))
 });
 
@@ -54,6 +52,23 @@ static PAGE_POLICY: LazyLock<String> = LazyLock::new(|| {
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     hex::encode(&digest(&SHA256, [STYLE.as_str(), &SCRIPT].concat().as_bytes()).as_ref()[..8])
 });
+
+/// Drops a line's type annotations, and the spaces around punctuation outside strings, because the
+/// page has a size budget. The scripts have no escaped quotes, and no other comments after code.
+fn shortened(line: &str) -> String {
+    const SPACED: [&str; 16] = [
+        " = ", " == ", " != ", " => ", " && ", " || ", " ? ", " : ", " + ", ", ", ": ", "; ", "{ ",
+        " }", " {", " [",
+    ];
+    let shorten =
+        |code: &str| SPACED.iter().fold(code.to_owned(), |code, it| code.replace(it, it.trim()));
+    let uncommented = line.split("/** ").map(|it| it.split_once(" */ ").map_or(it, |it| it.1));
+    let line: String = uncommented.collect();
+    let parts = line.split('"').enumerate();
+    let parts = parts.map(|(at, part)| if at % 2 == 0 { shorten(part) } else { part.to_owned() });
+    let end = if line.ends_with(['{', '[', ',', ';']) { "" } else { "\n" };
+    Vec::from_iter(parts).join("\"") + end
+}
 
 fn wallets() -> impl Iterator<Item = (&'static str, &'static Wallet)> {
     brands().filter_map(|(kind, brand)| Some((kind, brand.wallet.as_ref()?)))
@@ -141,8 +156,10 @@ mod tests {
 
     #[test]
     fn shortening_the_script_changes_no_text() {
-        for text in include_str!("page/texts.js").lines().filter(|it| it.ends_with("\"],")) {
-            assert!(SCRIPT.contains(text.trim()), "{text}");
+        let line = r#"a = /** @type {B} */ b ? { c: "d, e = f" } : [1, 2];"#;
+        assert_eq!(shortened(line), r#"a=b?{c:"d, e = f"}:[1,2];"#);
+        for line in SOURCE.lines().map(str::trim).filter(|it| !it.starts_with("//")) {
+            assert!(!line.contains(r#"\""#) && !line.contains(" // "), "{line}");
         }
     }
 
