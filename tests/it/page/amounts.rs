@@ -30,22 +30,29 @@ fn an_owner_finds_payments_and_a_payer_outlasts_an_outage() {
         wait_until(id, || caller.put(id, &order)["state"] == "PAID");
         wait_until(id, || caller.send("GET", &format!("{id}/receipt"), "").status == 200);
     }
-    let owner = json!({ "user": "li.na", "refund_limits": { "EUR": 5_000 }, "codes": true });
-    let session = caller.call("POST", &format!("/v1/portal-sessions/{SHOP}"), &owner).json();
+    let link = cluster.admin(1, &["merchant", "portal-link", "create", SHOP]);
     let downloads = tempfile::tempdir().unwrap();
-    let mut page =
-        Browser::open(tests::browser(), downloads.path(), session["url"].as_str().unwrap());
-    page.shows(".who", "li.na");
+    let mut page = Browser::open(tests::browser(), downloads.path(), link.lines().last().unwrap());
+    page.shows("main", "Received today");
     payments_are_found(&mut page);
-    typed_amounts_are_confirmed(&mut page);
     assert_eq!(page.errors, Vec::<String>::new());
 
-    let codes = caller.get(&format!("/v1/codes/{SHOP}"));
+    let code = cluster.admin(1, &["merchant", "code", "create", SHOP, "--amount", "1800"]);
     cluster.sites().for_each(|site| cluster.kill(site));
-    page.open_tab(codes["codes"][0]["url"].as_str().unwrap());
+    page.open_tab(code.lines().last().unwrap());
     page.shows("[data-state=unavailable] main", "do not pay again");
     cluster.start();
-    page.shows("[data-state=open] .price", "¥6.95");
+    page.shows("[data-state=open] .price", "¥18.00");
+
+    let owner = json!({ "user": "li.na", "refund_limits": { "EUR": 5_000 }, "codes": true });
+    let mut session = json!({});
+    wait_until("a session", || {
+        session = caller.call("POST", &format!("/v1/portal-sessions/{SHOP}"), &owner).json();
+        session["url"].is_string()
+    });
+    page.open_tab(session["url"].as_str().unwrap());
+    page.shows(".who", "li.na");
+    typed_amounts_are_confirmed(&mut page);
 }
 
 fn payments_are_found(page: &mut Browser) {
@@ -64,7 +71,10 @@ fn payments_are_found(page: &mut Browser) {
 }
 
 fn typed_amounts_are_confirmed(page: &mut Browser) {
-    page.visit("payment?id=euro");
+    wait_until("the books have caught up", || {
+        page.visit("payment?id=euro");
+        page.text("main").contains("EUR")
+    });
     page.click("Refund");
     for (typed, shown) in [("¥1.50", "is another currency"), ("1,5", "EUR 1.50 will be returned")]
     {

@@ -56,9 +56,9 @@ static VERSION: LazyLock<String> = LazyLock::new(|| {
 /// Drops a line's type annotations, and the spaces around punctuation outside strings, because the
 /// page has a size budget. The scripts have no escaped quotes, and no other comments after code.
 fn shortened(line: &str) -> String {
-    const SPACED: [&str; 16] = [
+    const SPACED: [&str; 19] = [
         " = ", " == ", " != ", " => ", " && ", " || ", " ? ", " : ", " + ", ", ", ": ", "; ", "{ ",
-        " }", " {", " [",
+        " }", " {", " [", ") ", "] ", " - ",
     ];
     let shorten =
         |code: &str| SPACED.iter().fold(code.to_owned(), |code, it| code.replace(it, it.trim()));
