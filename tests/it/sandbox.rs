@@ -144,7 +144,11 @@ fn hosts(text: &str) -> impl Iterator<Item = &str> {
 fn assert_stays_on_loopback(folder: &Path) {
     let mut settings = format!("{:?}", HttpConfig::load(&folder.join("http.toml")).unwrap());
     for site in 1..=3 {
-        let config = Config::load(&folder.join(format!("site-{site}.toml"))).unwrap();
+        let mut config = Config::load(&folder.join(format!("site-{site}.toml"))).unwrap();
+        // An adapter connects through `access`, and its `address` is only a placeholder.
+        for channel in config.channels.iter_mut().filter(|it| !it.access.is_empty()) {
+            channel.address = config.sites[0].gateway.clone();
+        }
         settings += &format!("{config:?}");
         for channel in config.channels.iter().filter(|it| it.keys.is_file()) {
             let text = std::fs::read_to_string(&channel.keys).unwrap();

@@ -24,7 +24,8 @@ fn each_operator_confirms_an_odd_amount() {
     let channel = deployment.channel(&["--plan", plan.to_str().unwrap()]);
     let _site = deployment.serve();
     let caller = Caller::new(&deployment);
-    caller.pay("odd", serde_json::json!({ "amount": 444_444 }));
+    caller
+        .pay("odd", serde_json::json!({ "amount": 444_444, "method": "QR_CODE", "scene": "WEB" }));
     wait_until("MANUAL", || caller.send("GET", "odd", "").json()["state"] == "MANUAL");
     channel.replan(&plan, "--drop-request=100%\n");
 

@@ -129,7 +129,7 @@ impl Sandbox {
         let gear = Extras {
             resumes,
             configure: Some(match (resumes, has_yesterday) {
-                (true, _) => setup::sign_in_locally,
+                (true, _) => setup::stay_on_loopback,
                 (false, true) => |deployment| setup::configure(deployment, -DAY_S),
                 (false, false) => |deployment| setup::configure(deployment, 0),
             }),

@@ -56,7 +56,7 @@ pub(super) fn configure(deployment: &Deployment, ahead_s: i64) -> Result<(), Fai
     add_global_channels(deployment)?;
     add_contract_channels(deployment)?;
     hong_kong::expect_bills(deployment, (now_s() + ahead_s).unsigned_abs() * 1_000)?;
-    sign_in_locally(deployment)?;
+    stay_on_loopback(deployment)?;
     leave_keys_to_staff(deployment)?;
     let edit = |file: &str, from: &str, to: &str| {
         deployment.write(file, &deployment.read(file)?.replace(from, to))
@@ -70,9 +70,13 @@ pub(super) fn configure(deployment: &Deployment, ahead_s: i64) -> Result<(), Fai
     edit("http.toml", "['127.0.0.1']", WEBHOOK_NETWORKS)
 }
 
-/// Sends merchants' own AppSecrets to the simulator. The default is the real WeChat, which a
-/// sandbox of an earlier release still has when it resumes.
-pub(super) fn sign_in_locally(deployment: &Deployment) -> Result<(), Failure> {
+/// Replaces the outside addresses: the real WeChat, which would get merchants' own AppSecrets, and
+/// the example shop to which payers return. A sandbox of an earlier release resumes with both.
+pub(super) fn stay_on_loopback(deployment: &Deployment) -> Result<(), Failure> {
+    for file in ["channels/alipay.toml", "channels/unionpay.toml"] {
+        let local = deployment.checkout_url(0);
+        deployment.write(file, &deployment.read(file)?.replace("https://shop.example", &local))?;
+    }
     let mut keys: toml::Table = config::read(&deployment.file(WECHAT_KEYS))?;
     let [address, _] = deployment.addresses(&wechatpay::KIND);
     keys.insert("oauth_api".into(), format!("https://{address}").into());

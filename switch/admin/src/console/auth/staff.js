@@ -54,7 +54,7 @@ async function submit(change, shown) {
   const { people, proposals } = await get("/v1/staff");
   // A role, its limits and a new passkey are approved as a whole, so a colleague's change cannot be merged.
   if (shown && grants(shown) !== grants(people.find(({ name }) => name === change.name))) {
-    throw new Failure("input", t("{name} has a role or limits that this form does not show. Close it, and change that entry in the list.", { name: change.name }));
+    throw new Failure("input", t("The entry of {name} has a role or limits that this form does not show. Close it, and change that entry in the list.", { name: change.name }));
   }
   const earlier = proposals.find(({ name, operator }) => name === change.name && operator !== session()?.name);
   const response = await post("/v1/staff", change);

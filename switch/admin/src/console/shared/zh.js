@@ -204,7 +204,7 @@ export const TEXTS = {
   "{value} if empty": "留空则为 {value}",
   "You have changed nothing.": "没有任何修改。",
   "A merchant's first webhook also turns on events for external refunds.": "商户首次设置异步通知地址时，外部退款的事件也会同时开启。",
-  "{name} has a role or limits that this form does not show. Close it, and change that entry in the list.": "{name} 现有的角色或限额与本表单不符。请关闭表单，在列表中修改该人员。",
+  "The entry of {name} has a role or limits that this form does not show. Close it, and change that entry in the list.": "{name} 现有的角色或限额与本表单不符。请关闭表单，在列表中修改该人员。",
   "Time zone (UTC offset)": "日切时区（UTC 偏移）",
   "Clear filters": "重置",
   "The books are behind, so {what} may be missing. You can still search by ID.": "账本有延迟，可能缺少{what}。仍可在搜索框按单号查找。",
