@@ -43,7 +43,7 @@ struct Shop {
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
 fn an_owner_goes_from_the_platform_to_a_refund_a_receipt_and_a_new_code() {
-    let (mut shop, _wallet, _processes) = start(3);
+    let (mut shop, _wallet, _processes) = start();
 
     today_has_the_sums(&mut shop);
     a_double_click_refunds_once(&mut shop);
@@ -64,8 +64,8 @@ fn an_owner_goes_from_the_platform_to_a_refund_a_receipt_and_a_new_code() {
     assert_eq!(shop.page.errors, Vec::<String>::new());
 }
 
-fn start(sites: u8) -> (Shop, Wallet, [Process; 2]) {
-    let cluster = Cluster::init(sites, 2);
+fn start() -> (Shop, Wallet, [Process; 2]) {
+    let cluster = Cluster::init(3, 2);
     add_checkout(&cluster.deployment, "http.toml");
     cluster.deployment.write("portal.key", &"6".repeat(64));
     cluster.deployment.settings("http.toml").set("checkout.portal_key", "portal.key");

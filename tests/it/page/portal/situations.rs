@@ -50,7 +50,7 @@ impl Shop {
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
 fn only_its_user_resumes_a_refund_whose_session_has_ended() {
-    let (mut shop, _wallet, _processes) = start(1);
+    let (mut shop, _wallet, _processes) = start();
     shop.page.shows(".who", "li.na");
     shop.page.value(SPY);
     shop.page.visit("payment?id=coffee");
@@ -94,7 +94,7 @@ fn only_its_user_resumes_a_refund_whose_session_has_ended() {
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
 fn what_waits_or_has_failed_shows_its_cause_and_the_next_step() {
-    let (mut shop, wallet, _processes) = start(1);
+    let (mut shop, wallet, _processes) = start();
     shop.cluster.deployment.wait_providers();
     wallet.replan("--payer-after=1s\n--refund-unfunded=3600s\n");
     shop.pay_by_wallet("poor");
@@ -143,7 +143,7 @@ fn what_waits_or_has_failed_shows_its_cause_and_the_next_step() {
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
 fn the_pages_need_no_storage_clipboard_or_hover() {
-    let (mut shop, _wallet, _processes) = start(1);
+    let (mut shop, _wallet, _processes) = start();
     shop.page.shows(".who", "li.na");
     shop.page.run_first(LIMITED_BROWSER);
     shop.enter_as("again");
@@ -183,7 +183,7 @@ fn the_pages_need_no_storage_clipboard_or_hover() {
 #[test]
 #[ignore = "needs Chromium: .ci/run tests"]
 fn exports_and_statements_are_spreadsheets_in_english_too() {
-    let (mut shop, _wallet, _processes) = start(1);
+    let (mut shop, _wallet, _processes) = start();
     let tags = json!({ "store": "Harbour", "checkout": "1" });
     let order = json!({ "method": "WALLET", "scene": "APP", "payer_token": "tok_1", "tags": tags });
     shop.caller.pay("JAN-08", order);
