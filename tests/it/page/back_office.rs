@@ -183,8 +183,7 @@ fn a_mismatched_confirmation_is_reported(desk: &mut Desk, [first, second]: &[Tab
     ] {
         desk.page.switch_to(operator);
         desk.visit("staff");
-        desk.page.click("Add a person");
-        desk.page.fill("person", "mei");
+        desk.page.click("Change: mei");
         desk.page.choose("role", role);
         desk.confirm("Submit", outcome);
     }
