@@ -100,4 +100,7 @@ fn evidence_and_rejections_are_translated(desk: &mut Desk) {
     desk.page.press("Enter");
     desk.page.shows("dialog", "不能判定为未扣款");
     desk.expect_rejection("/v1/decide/check", 409);
+    desk.page.value("document.querySelector('[value=\"--give-back\"]').click()");
+    desk.page.click("下一步");
+    desk.page.shows("dialog .told", "将向付款人退回 1,234.5");
 }

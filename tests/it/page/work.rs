@@ -316,7 +316,7 @@ fn two_operators_decide_and_one_alone_cannot(desk: &mut Desk, first: &Tab) {
     }
     desk.page.fill("note", "OPS-1");
     desk.page.click("下一步");
-    desk.page.shows("dialog .told", "CNY）将判定为“已扣款”");
+    desk.page.shows("dialog .told", "订单将变为“已支付”，金额为 ");
     desk.page.click("取消");
     desk.page.click("English");
     desk.page.shows("main", "To decide");

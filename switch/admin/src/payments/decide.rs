@@ -1,7 +1,7 @@
 //! Handlers that list the payments in doubt, and commit two operators' manual decision on one.
 
 use super::decisions::{DecisionTarget, ProposalError, Proposals, Submission};
-use crate::api::{DecideRequest, Done, InDoubt, Proposed, QueryChannelRequest, StaffRole};
+use crate::api::{DecideRequest, DecisionEffect, Done, InDoubt, Proposed, QueryChannelRequest, StaffRole};
 use crate::auth::access::Caller;
 use crate::clock;
 use crate::engine::input::{AdminCommand, Ruling};
@@ -31,6 +31,7 @@ pub(crate) async fn decide(
     Json(request): Json<DecideRequest>,
 ) -> ApiResult {
     let Preview { target, decision, note, effect } = preview(&site, operator, &request).await?;
+    let effect = effect.done;
     let verdict =
         proposals(&site).submit((target, decision), &effect, operator, note, Instant::now());
     match verdict? {
@@ -60,7 +61,7 @@ pub(crate) async fn check(
     if caller.session.is_none() {
         proposals(&site).check(target, decision, operator, Instant::now())?;
     }
-    Ok(json(&Done { done: effect }))
+    Ok(json(&effect))
 }
 
 /// A decision that the shard's leader would accept.
@@ -68,8 +69,7 @@ struct Preview {
     target: DecisionTarget,
     decision: Ruling,
     note: Note,
-    /// The effect that it would have.
-    effect: String,
+    effect: DecisionEffect,
 }
 
 async fn preview(
@@ -88,7 +88,15 @@ async fn preview(
     let effect = wait(site.control.command(operator, preview_command(target, decision))).await?;
     let approval = Validity::current(site);
     proposals(site).drop_invalid(&target, |first| approval.is_valid(first.operator, first.expires));
-    Ok(Preview { target, decision, note, effect })
+    Ok(Preview { target, decision, note, effect: parse_effect(&effect) })
+}
+
+/// Reads the leader's preview: a line with the amount and the codes, and then the text.
+fn parse_effect(preview: &str) -> DecisionEffect {
+    let (head, done) = preview.split_once('\n').unwrap_or(("", preview));
+    let mut words = head.split(' ');
+    let moved = words.next().and_then(|it| it.parse().ok()).unwrap_or(0);
+    DecisionEffect { done: done.to_owned(), codes: words.map(str::to_owned).collect(), moved }
 }
 
 impl From<ProposalError> for ApiError {

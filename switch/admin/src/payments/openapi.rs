@@ -33,7 +33,7 @@ pub(crate) fn payments() -> Vec<Operation> {
         get::<Vec<InDoubt>>("/v1/in-doubt", "List payments in doubt at this site")
             .query(PART_QUERY),
         post::<DecideRequest, Done>("/v1/decide", "Decide a payment in doubt").by_two_operators(),
-        post::<DecideRequest, Done>(
+        post::<DecideRequest, DecisionEffect>(
             "/v1/decide/check",
             "Validate a manual decision without applying it",
         ),

@@ -100,10 +100,10 @@ function decide(item, after) {
       : t("Decide payment {order} of {mch}", { order: item.out_trade_no, mch: merchant_label(item.mch_id) }),
     body: values => form(item, values),
     preview: async values => {
-      const { done } = await post("/v1/decide/check", request(item, values));
-      const choice = choices(item).find(([value]) => value === values.choice)?.[1];
-      const minor = request(item, values).amount ?? ((values.choice !== "--not-moved" && item.said?.moved) || item.amount);
-      const translation = by_code("decision.preview", { choice, id: item.out_refund_no ?? item.out_trade_no, amount: money(minor, item.currency) });
+      /** @type {{ done: string, codes: string[], moved: number }} */
+      const { done, codes, moved } = await post("/v1/decide/check", request(item, values));
+      const effect = codes.map(code => by_code(`decision.${code}`, { amount: money(moved, item.currency), kind: kind_of(item) })).join("");
+      const translation = by_code("decision.preview", { effect });
       return translated(translation, `Once two operators have chosen this, ${done}. This cannot be undone.`);
     },
     action: t("Send my decision"),

@@ -132,6 +132,18 @@ pub struct DecideRequest {
     pub note: String,
 }
 
+/// `POST /v1/decide/check`: the effect that a decision would have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct DecisionEffect {
+    /// The effect, as text.
+    pub done: String,
+    /// The effect as a code, such as `paid` or `refunded`, followed by those of any warnings.
+    pub codes: Vec<String>,
+    /// The amount that moved, minor units.
+    pub moved: i64,
+}
+
 /// `POST /v1/ask`: queries all open payments and refunds of a channel.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "AskRequest"))]

@@ -19,6 +19,9 @@ use protocol::money::{Amount, Currency};
 const NOTHING_CAPTURED: &str = "this is an authorisation that was never captured, so no money has \
     moved: have the provider release the amount, and decide --not-moved";
 
+/// What a decision leads to: a code that the console translates, and its text.
+type Effect = (&'static str, String);
+
 impl Attempt {
     /// Whether the provider reported a charge, of any amount, that has not been undone.
     fn is_charged(&self) -> bool {
@@ -169,40 +172,49 @@ impl Engine {
             && self.unconfirmed_capture(sequence).is_none()
     }
 
-    /// Describes the effect that a decision would have, for the operators.
+    /// Describes the effect that a decision would have, for the operators. The first line has the
+    /// amount that moved and the codes, separated by spaces. The second has the text.
     pub(crate) fn preview_decision(
         &self,
         subject: Subject,
         choice: Ruling,
         money: Option<Money>,
     ) -> String {
-        match subject {
-            Subject::Attempt(sequence) if choice != Ruling::NotMoved => {
-                self.charge_preview(sequence, choice, money) + &self.reversal_warning(sequence)
+        let (mut warning, mut label) = (String::new(), String::new());
+        let (code, text) = match subject {
+            Subject::Attempt(sequence) => {
+                if choice != Ruling::NotMoved {
+                    warning = self.reversal_warning(sequence);
+                }
+                self.charge_preview(sequence, choice, money)
             }
-            Subject::Attempt(sequence) => self.charge_preview(sequence, choice, money),
             Subject::FollowUp(slot) => {
                 let follow_up = self.state.orders.follow_ups.get(slot);
-                let label = follow_up.map(|it| self.review_label(it.live.case)).unwrap_or_default();
-                follow_up_preview(follow_up, choice) + &label
+                label = follow_up.map(|it| self.review_label(it.live.case)).unwrap_or_default();
+                follow_up_preview(follow_up, choice)
             }
-        }
+        };
+        let doubt = if warning.is_empty() { "" } else { " may_be_reversed" };
+        format!("{} {code}{doubt}\n{text}{warning}{label}", money.map_or(0, |it| it.moved))
     }
 
-    fn charge_preview(&self, sequence: u64, choice: Ruling, money: Option<Money>) -> String {
+    fn charge_preview(&self, sequence: u64, choice: Ruling, money: Option<Money>) -> Effect {
         let order = &self.state.orders[sequence];
         let moved = money.map_or(order.amount, |money| money.moved);
         let [moved, requested] = [moved, order.amount].map(|minor| order.currency.display(minor));
         let is_refunded =
             self.state.cancel_reverses(sequence) || matches!(choice, Ruling::Refund(_));
-        let unpaid = if order.cancel.is_cancel() { "CLOSED" } else { "FAILED" };
+        let (code, unvoided, unpaid) = match order.cancel.is_cancel() {
+            true => ("closed", "closed_without_void", "the payment becomes CLOSED"),
+            false => ("failed", "failed_without_void", "the payment becomes FAILED"),
+        };
         match (choice, is_refunded) {
-            (Ruling::NotMoved, _) if order.is_authorisation() => format!(
-                "the payment becomes {unpaid} without a void: have the provider release the amount"
-            ),
-            (Ruling::NotMoved, _) => format!("the payment becomes {unpaid}"),
-            (_, true) => format!("{moved} is refunded, then the payment becomes CLOSED"),
-            (_, false) => format!("the payment becomes PAID for {moved} (requested: {requested})"),
+            (Ruling::NotMoved, _) if order.is_authorisation() => {
+                (unvoided, format!("{unpaid} without a void: have the provider release the amount"))
+            }
+            (Ruling::NotMoved, _) => (code, unpaid.into()),
+            (_, true) => ("refunded", format!("{moved} is refunded, then the payment becomes CLOSED")),
+            (_, false) => ("paid", format!("the payment becomes PAID for {moved} (requested: {requested})")),
         }
     }
 
@@ -315,7 +327,7 @@ impl Engine {
         kind == FollowUpKind::Orphan || kind == FollowUpKind::Reversal && by_operators
     }
 
-    /// As [`Self::preview_decision`], from the decision's record.
+    /// The text of [`Self::preview_decision`], from the decision's record.
     pub(crate) fn describe_decision(&self, decision: &Decision) -> String {
         let choice = match (decision.success, decision.money) {
             (false, _) => Ruling::NotMoved,
@@ -325,21 +337,21 @@ impl Engine {
         match decision.is_refund {
             true => {
                 let mut all = self.follow_ups_of(decision.sequence).map(|(_, it)| it);
-                follow_up_preview(all.find(|it| it.ordinal == decision.ordinal), choice)
+                follow_up_preview(all.find(|it| it.ordinal == decision.ordinal), choice).1
             }
-            false => self.charge_preview(decision.sequence, choice, decision.money),
+            false => self.charge_preview(decision.sequence, choice, decision.money).1,
         }
     }
 }
 
-fn follow_up_preview(follow_up: Option<&FollowUp>, choice: Ruling) -> String {
+fn follow_up_preview(follow_up: Option<&FollowUp>, choice: Ruling) -> Effect {
     match (follow_up.map_or(FollowUpKind::Merchant, |it| it.kind), choice) {
         (FollowUpKind::Capture, Ruling::NotMoved) => {
-            "the authorisation is voided, then the payment becomes FAILED".into()
+            ("voided", "the authorisation is voided, then the payment becomes FAILED".into())
         }
-        (FollowUpKind::Capture, _) => "the payment becomes PAID for the captured amount".into(),
-        (kind, Ruling::NotMoved) => format!("the {} becomes FAILED", kind.label()),
-        (kind, _) => format!("the {} becomes SUCCESS", kind.label()),
+        (FollowUpKind::Capture, _) => ("paid", "the payment becomes PAID for the captured amount".into()),
+        (kind, Ruling::NotMoved) => ("follow_up_failed", format!("the {} becomes FAILED", kind.label())),
+        (kind, _) => ("follow_up_succeeded", format!("the {} becomes SUCCESS", kind.label())),
     }
 }
 

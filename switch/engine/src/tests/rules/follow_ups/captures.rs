@@ -255,6 +255,7 @@ fn a_late_approval_is_refunded_neither_by_the_switch_nor_by_operators() {
     assert!(!is_decided(world, Ruling::Moved(None)) && !is_decided(world, Ruling::Refund(None)));
     let outlook = world.engine.preview_decision(Subject::Attempt(1), Ruling::NotMoved, None);
     assert!(outlook.contains("have the provider release"), "{outlook}");
+    assert!(outlook.starts_with("0 failed_without_void\n"), "{outlook}");
     assert!(is_decided(world, Ruling::NotMoved));
     approve(world, &send, 100);
     assert_eq!((state(world).0, world.view("a").follow_ups.len()), (Failed, 0));
