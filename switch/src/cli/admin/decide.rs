@@ -36,8 +36,8 @@ pub(super) struct DecideArgs {
     /// rows without a note.
     #[arg(long, required_unless_present = "file")]
     note: Option<String>,
-    /// Accept an amount that looks like major units or exceeds the order's and the provider's, or
-    /// with --file any that contradicts the provider's. Both operators must use it.
+    /// Accept an amount that is neither the order's nor the provider's, or with --file any that
+    /// contradicts the provider's. Both operators must use it.
     #[arg(long, conflicts_with = "not_moved")]
     override_amounts: bool,
 }

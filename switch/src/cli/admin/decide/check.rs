@@ -4,7 +4,6 @@ use crate::admin::api::{DecideRequest, Done, Explain, LatestEvidence};
 use crate::admin::client::{Client, ClientError};
 use crate::cli::admin::show::amount;
 use crate::cli::admin::{Exit, Failure, doubt, explain};
-use protocol::money::Currency;
 use std::collections::HashMap;
 
 /// What the sites know about the money of a payment, in minor units.
@@ -50,11 +49,10 @@ pub(super) fn table(
     Err(Failure::new(Exit::Failed, text))
 }
 
-/// Rejects a typed amount that looks like a slip. It may differ from the provider's in other ways,
-/// because correcting that amount is what the option is for.
+/// Rejects a typed amount that is neither the provider's nor the order's, because it may be a slip.
 pub(super) fn typed(client: &Client, request: &DecideRequest, given: i64) -> Result<(), Failure> {
     let known = amounts_of(client, &mut listed(client)?, request)?;
-    match known.contradiction(given).filter(|_| known.is_slip(given)) {
+    match known.contradiction(given).filter(|_| given != known.requested) {
         Some(why) => Err(Failure::new(Exit::Failed, why)),
         None => Ok(()),
     }
@@ -102,7 +100,7 @@ impl Amounts {
         let shown = |minor| format!("{} {}", amount(minor, &self.currency), self.currency);
         let (whose, minor) = match self.reported {
             Some(reported) if reported != given => ("the provider reported", reported),
-            None if self.is_slip(given) => ("the payment is for", self.requested),
+            None if given != self.requested => ("the payment is for", self.requested),
             _ => return None,
         };
         Some(format!(
@@ -112,19 +110,5 @@ impl Amounts {
             shown(minor),
             shown(given)
         ))
-    }
-
-    /// Whether `given` is a known amount in major units, or exceeds them all. The excess could be
-    /// refunded although nobody paid it.
-    fn is_slip(&self, given: i64) -> bool {
-        let known = || self.reported.into_iter().chain([self.requested]);
-        known().any(|it| self.is_in_major_units(given, it)) || known().all(|it| given > it)
-    }
-
-    /// Whether `given` is the amount `minor` in major units, rounded up or down.
-    fn is_in_major_units(&self, given: i64, minor: i64) -> bool {
-        let currency = self.currency.as_bytes().try_into().ok().and_then(Currency::new);
-        let unit = 10_u64.pow(currency.and_then(Currency::exponent).map_or(0, u32::from));
-        given != minor && given.saturating_mul(unit as i64).abs_diff(minor) < unit
     }
 }

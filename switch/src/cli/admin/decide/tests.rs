@@ -73,19 +73,18 @@ fn an_amount_that_contradicts_the_channel_needs_the_override_of_each_operator() 
 
 /// The payment is for 50.00 CNY, and is not among the oldest that a site lists.
 #[test]
-fn without_a_reported_amount_only_major_units_and_an_excess_are_rejected() {
+fn without_a_reported_amount_only_the_orders_is_accepted() {
     let site = site();
     let why = rejection(&site, "admin", "M1,young,moved,50");
     assert!(why.contains("0.50 CNY") && why.contains("50.00 CNY"), "{why}");
     let why = rejection(&site, "admin", "M1,young,moved,500000");
     assert!(why.contains("5000.00 CNY") && why.contains("is for 50.00 CNY"), "{why}");
-    for amount in [5_000, 4_000] {
-        send(&site, "admin", &format!("M1,young,moved,{amount}"), &[]).unwrap();
-    }
+    assert!(rejection(&site, "admin", "M1,young,moved,500").contains("--override-amounts"));
+    send(&site, "admin", "M1,young,moved,5000", &[]).unwrap();
 }
 
 #[test]
-fn an_amount_on_the_command_line_needs_the_override_only_in_major_units_or_in_excess() {
+fn an_amount_on_the_command_line_needs_the_override_unless_it_is_known() {
     let site = site();
     let decide = |more: &[&str]| {
         let arguments =
@@ -94,6 +93,7 @@ fn an_amount_on_the_command_line_needs_the_override_only_in_major_units_or_in_ex
         run(&mut Screen { out: &mut Vec::new(), json: false }, &site.operator(), args).is_ok()
     };
     assert!(!decide(&["1200"]) && !decide(&["12000000"]) && proposed(&site).is_empty());
-    assert!(decide(&["110000"]) && decide(&["1200", "--override-amounts"]));
+    assert!(!decide(&["12000"]) && !decide(&["110000"]));
+    assert!(decide(&["120000"]) && decide(&["1200", "--override-amounts"]));
     assert_eq!(proposed(&site), ["0"]);
 }
