@@ -391,9 +391,12 @@ fn a_statement_outlasts_an_outage(shop: &mut Shop) {
     shop.page.shows("main", "No connection.");
     shop.page.value(
         "window.intercept = async (...all) =>
-            Response.json({ ...await (await real(...all)).json(), complete: false, partial: true })",
+            Response.json({ ...await (await real(...all)).json(), complete: false, partial: true,
+                currencies: [{ currency: 'CNY', rows: [],
+                    total: { payments: 1, paid: 5, refunds: 0, refunded: 0, discounts: 0, fees: 0, net: 5 } }] })",
     );
     shop.page.shows("main", "Part of the service is not responding");
+    assert_eq!(shop.page.value("document.querySelectorAll('main .actions button').length"), 0);
     assert!(!shop.page.text("main").to_lowercase().contains("no connection"));
     shop.page.value("delete window.intercept");
     shop.page.shows("main", "No bills for ");

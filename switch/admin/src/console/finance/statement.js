@@ -115,7 +115,7 @@ export function open({ query: { mch, from = bill_day(7), to = bill_day(1), accep
   /** @type {Watched<Statement> | undefined} */
   const statement = mch ? watch(signal, () => get("/v1/statement", { mch, from, to, accepted_from_books }, signal)) : undefined;
   const reconciler = new Reconciler(signal, () => statement?.reload());
-  const view = () => html`${reconciliation_heading("statement", statement?.value ? print_button() : nothing)}
+  const view = () => html`${reconciliation_heading("statement", statement?.value && !statement.value.silent_sites.length ? print_button() : nothing)}
     ${filter_form("statement", html`
       ${field(t("From"), "from", { value: from, type: "date" })}${field(t("To"), "to", { value: to, type: "date" })}
       ${merchant_field(mch, { required: true })}<button>${t("Apply")}</button>`)}${reconciler.notice()}

@@ -22,7 +22,7 @@ import { wallet_name } from "./words.js";
 
 /** @param {Statement} statement */
 function incomplete({ partial, incomplete_days: bills }) {
-  if (partial) return notice("wait", t("Part of the service is not responding, so this statement may be incomplete. It will update by itself."));
+  if (partial) return notice("wait", t("Part of the service is not responding, so this statement is incomplete and cannot be exported or printed. It will update by itself."));
   const listed = (/** @type {Bill[]} */ own) =>
     (own.length > 5 ? count(own.length, "day") : own.map(it => short_day(it.day)).join(", "));
   return notice("wait", html`<span>${t("These bills are missing or not final, so the statement may change:")}
@@ -77,6 +77,6 @@ export function open({ query, signal }) {
   const actions = (/** @type {Statement} */ statement) => html`<div class="actions">
     ${saving.button(t("Export"), async () => download(statement_file(statement), `statement_${merchant.mch_id}_${month}.csv`))}${IS_WECHAT ? nothing : print_button()}</div>`;
   const view = () => html`${report_heading("statement")}<div class="stack narrow">
-    <div class="heading bottom">${month_picker("statement", month)}${watched.value?.currencies.length ? actions(watched.value) : nothing}</div>${saving.notice()}${loaded(watched, content)}</div>`;
+    <div class="heading bottom">${month_picker("statement", month)}${watched.value?.currencies.length && !watched.value.partial ? actions(watched.value) : nothing}</div>${saving.notice()}${loaded(watched, content)}</div>`;
   return { title: t("Statement"), view };
 }

@@ -189,7 +189,7 @@ export const TEXTS = {
   "Choose at most {days} days.": "一次最多查询 {days} 天。",
   "These bills are missing or not final, so the statement may change:": "以下账单尚未取得或尚未核对完成，对账单可能还会变化：",
   "Payments ({count})": "收款（{count} 笔）",
-  "Part of the service is not responding, so this statement may be incomplete. It will update by itself.": "部分服务暂无响应，对账单可能不完整。恢复后将自动更新。",
+  "Part of the service is not responding, so this statement is incomplete and cannot be exported or printed. It will update by itself.": "部分服务暂无响应，对账单不完整，暂时无法导出或打印。恢复后将自动更新。",
   "After refunds and fees, {days}": "{days} 扣除退款和手续费后",
   "Your discounts": "商家优惠",
   "Fees": "手续费",
