@@ -170,6 +170,7 @@ fn the_pages_need_no_storage_clipboard_or_hover() {
     assert_eq!(shop.page.value("history.state"), Value::Null, "the session has left the history");
     shop.load("location.reload()");
     shop.page.shows("main", "If you came from WeChat, go back");
+    shop.page.shows("main", "open your original link again");
 
     shop.work_as("admin");
     shop.page.visit(&story_of("coffee"));

@@ -43,6 +43,6 @@ export function logged_out() {
   const advice = ended === "link" ? t("Ask the platform for a new link.")
     : return_url ? t("Sign in again to continue.") : t("Open the portal again from your platform, or with the link that it gave you.");
   return html`<div class="card">${empty(ended ? titles[ended] : t("You are not signed in"), advice)}
-    ${ended ? nothing : html`<p class="hint">${t("If you came from WeChat, go back, tap “Copy link” at the bottom of the page, and open that link here.")}</p>`}
+    ${ended ? nothing : html`<p class="hint">${t("If you came from WeChat, go back, tap “Copy link” at the bottom of the page, and open that link here. If that button is missing, open your original link again.")}</p>`}
     ${return_url ? html`<a class="button main wide" href=${return_url}>${t("Sign in again")}</a>` : nothing}</div>`;
 }

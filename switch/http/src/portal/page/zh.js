@@ -297,7 +297,7 @@ export const TEXTS = {
   "Could not copy": "复制失败",
   "Somebody else has tried to refund this payment here. Review its refunds before you make one.": "其他用户曾在此对这笔交易发起退款。退款前，请先核对它的退款记录。",
   "Copy link": "复制链接",
-  "If you came from WeChat, go back, tap “Copy link” at the bottom of the page, and open that link here.": "如果您是从微信跳转过来的，请返回微信，点击页面底部的“复制链接”，再在此打开该链接。",
+  "If you came from WeChat, go back, tap “Copy link” at the bottom of the page, and open that link here. If that button is missing, open your original link again.": "如果您是从微信跳转过来的，请返回微信，点击页面底部的“复制链接”，再在此打开该链接。如果没有该按钮，请重新打开最初收到的链接。",
   "WeChat may not save files. If none appears, copy the link that you came by, and open it in a browser.": "微信内可能无法保存文件。如未保存成功，请复制您进入时使用的链接，在浏览器中打开。",
   "The refund of {amount} is requested, but not complete yet. The payment's details show its progress.": "{amount} 的退款已提交，但尚未完成。进度请在交易详情中查看。",
   "Your balance at the wallet is too low. Top it up, and the refund continues by itself. Do not refund in another way.": "您在支付机构的余额不足。充值后退款会自动继续，请勿用其他方式退款。",
