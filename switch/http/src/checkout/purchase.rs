@@ -78,6 +78,12 @@ impl Visit {
 
     pub(super) fn remember_paid(&self, response: &mut Response) -> Result<(), Rejection> {
         let Some(code) = self.link.code_path() else { return Ok(()) };
+        // A page also polls older purchases.
+        let sealer = &self.checkout().keys().sealer;
+        let known = self.browser.cookie().and_then(|LastPaid(path)| CheckoutLink::open(sealer, &path));
+        if known.is_some_and(|it| it.issued_ms >= self.link.issued_ms) {
+            return Ok(());
+        }
         let paid = LastPaid(self.path.clone());
         self.checkout().set_cookie(response, "/", &paid)?;
         self.checkout().set_cookie(response, &code, &paid)

@@ -235,4 +235,19 @@ fn a_reminder_outlasts_a_cancelled_purchase(it: &mut Fixture) {
     it.tap("view1");
     it.browser.shows("main dl", &receipt);
     assert!(it.address().starts_with(&code), "forwarding the page shares only the code");
+
+    let older = it.browser.value("PATH");
+    it.tap("again");
+    it.browser.shows("#previous1", "You already paid");
+    for button in ["pay-wechatpay", "proceed"] {
+        it.tap(button);
+    }
+    it.confirm("18.00");
+    it.receipt();
+    let newer = it.browser.value("PATH");
+    it.browser.value(&format!("void call({older} + '/status').then(it => window.older = it)"));
+    it.browser.until("window.older?.own && older.state == 'paid'");
+    it.tap("again");
+    it.browser.shows("#previous", "You already paid");
+    assert_eq!(it.browser.value("page.status.last_paid.path"), newer);
 }
