@@ -73,7 +73,7 @@ const TEXTS = {
   sign_in: ["WeChat sign-in failed|Please open or scan the link again.", "微信授权失败|请重新打开链接或扫码。"],
   busy: ["Too many requests|We are busy. Please try again in a moment.", "请求过多|系统繁忙，请稍后再试。"],
   unavailable: ["Connection problem|We cannot reach the payment service right now.", "连接异常|暂时无法连接支付服务。"],
-  outage: ["If you have paid, do not pay again. This page updates by itself.", "如已付款，请勿重复支付。本页面会自动更新。"],
+  outage: ["If you have paid, do not pay again.|This page updates by itself.", "如已付款，请勿重复支付。|本页面会自动更新。"],
   interrupted: ["That attempt was interrupted. Please try again.", "刚才的操作已中断，请重试。"],
   unpaid: ["That attempt ended without a payment. You can try again.", "上一笔订单未支付，您可以重试。"],
   declined: ["WeChat did not complete the payment (%).", "微信未完成支付（%）。"],

@@ -200,7 +200,7 @@ function final_panel(state) {
   return [
     badge(symbol),
     ...heading(text),
-    IS_OUTAGE && h("p", {}, t("outage")),
+    IS_OUTAGE && h("p", {}, page.again ? t("outage").split("|")[0] : t("outage").replace("|", " ")),
     link && link.receipt && receipt_table(link.receipt),
     page.return_url && h("a.primary", { id: "return", href: page.return_url }, t("back", page.merchant)),
     can_retry && h(page.return_url ? "a.quiet" : "a.primary", { href: page.again || "" }, t("retry")),
@@ -224,7 +224,7 @@ function error_notice(key) {
   const example = max.includes(".") ? "12.50" : "12";
   const value = { amount_too_large: money(max), amount_currency: link.currency }[key] || (key.startsWith("amount") ? example : ui.detail);
   const text = t(key, value.replace(/\|/g, " ")).split("|").pop();
-  return h("div.notice", { id: "error", role: "alert" }, icon("alert"), ui.offline ? `${text} ${t("outage")}` : text);
+  return h("div.notice", { id: "error", role: "alert" }, icon("alert"), ui.offline ? `${text} ${t("outage").replace("|", " ")}` : text);
 }
 
 const footer = () => [
