@@ -54,7 +54,7 @@ fn prepare(desk: &mut Desk) -> String {
         let body = json!({ "mch": format!("M00000{number}"), "name": name });
         assert!(call(desk, "api", &format!("it.post('/v1/merchant/name', {body})")).is_object());
     }
-    let orders = [(LONG_ID, 2580, "CNY"), ("yen", 500, "JPY"), ("dinar", 1250, "KWD")];
+    let orders = [(LONG_ID, 2580, "CNY"), ("yen", 500, "JPY"), ("dinar", 1250, "KWD"), ("20270108", 1250, "KWD")];
     for (id, amount, currency) in orders {
         let mut body: Value = serde_json::from_str(&order(amount)).unwrap();
         body["currency"] = currency.into();
@@ -194,6 +194,8 @@ fn typed_amounts_are_parsed(desk: &mut Desk) {
 
 fn other_words_are_ignored(desk: &mut Desk) {
     for (text, expected, ignored) in [
+        ("order 20270108 5:30", "1.250 KWD", "order"),
+        ("20270108 5:30", "1.250 KWD", ""),
         ("500", "500 JPY Paid yen", ""),
         ("25.80 微信", LONG_ID, "微信"),
         ("25.80 朝阳 via wechat", LONG_ID, "via wechat"),
@@ -306,7 +308,7 @@ fn the_export_is_readable(desk: &mut Desk, before_refund: &str) {
     // Large exports take the same amounts from the books.
     let paid = call(desk, "api", "it.get('/v1/books/lines', { state: 'PAID' })")["lines"].take();
     let scanned = format!("[...(await it.scan_refunds({paid}.reverse(), {{}})).values()]");
-    assert_eq!(call(desk, "export", &scanned), json!([250, 2580, 0, 0, 0]));
+    assert_eq!(call(desk, "export", &scanned), json!([250, 2580, 0, 0, 0, 0]));
 }
 
 fn an_incomplete_export_fails(desk: &mut Desk) {

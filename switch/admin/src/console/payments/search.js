@@ -131,7 +131,11 @@ async function search(query, signal) {
   // Names such as "9.9元店" or "7号店" also read as an amount or an ID. IDs alone skip this scan.
   const named = (clues ? clues.merchant && !read_suffix(q).is_marked : !/^[\w|*-]{12,}$/.test(q)) ? await find_places(q, signal) : undefined;
   const by_clues = clues && !named?.total ? await find_by_clues(query, clues, signal) : undefined;
-  if (by_clues && !by_clues.id) return by_clues;
+  if (by_clues && !by_clues.id) {
+    // A bare integer may be an ID instead of the amount.
+    const lookup = clues && /^\d+$/.test(clues.amount) ? await find_id(clues.amount, signal) : undefined;
+    return is_found(lookup) || lookup?.silent.length ? { ...by_clues, lookup } : by_clues;
+  }
   const id = by_clues?.id ?? q, lookup = await find_id(id, signal), has_match = is_found(lookup);
   // Four digits may also be a whole order ID, which is found even without the books.
   const by_suffix = clues ? undefined : await find_by_clues(query, undefined, signal).catch(error => (has_match ? undefined : Promise.reject(error)));
