@@ -103,7 +103,9 @@ impl Control for StubNode {
         if let AdminCommand::PreviewDecision { out_trade_no, .. } = command {
             let known = out_trade_no.as_str() != "404";
             let rejected = || ControlError::Failed("no such payment".to_owned());
-            return resolved(known.then(|| "100 paid\nit becomes PAID".to_owned()).ok_or_else(rejected));
+            return resolved(
+                known.then(|| "100 paid\nit becomes PAID".to_owned()).ok_or_else(rejected),
+            );
         }
         if let AdminCommand::PutMerchant { merchant, .. } = &command {
             *self.merchant.lock().unwrap() = Some(merchant.clone());

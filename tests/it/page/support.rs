@@ -54,7 +54,12 @@ fn prepare(desk: &mut Desk) -> String {
         let body = json!({ "mch": format!("M00000{number}"), "name": name });
         assert!(call(desk, "api", &format!("it.post('/v1/merchant/name', {body})")).is_object());
     }
-    let orders = [(LONG_ID, 2580, "CNY"), ("yen", 500, "JPY"), ("dinar", 1250, "KWD"), ("20270108", 1250, "KWD")];
+    let orders = [
+        (LONG_ID, 2580, "CNY"),
+        ("yen", 500, "JPY"),
+        ("dinar", 1250, "KWD"),
+        ("20270108", 1250, "KWD"),
+    ];
     for (id, amount, currency) in orders {
         let mut body: Value = serde_json::from_str(&order(amount)).unwrap();
         body["currency"] = currency.into();

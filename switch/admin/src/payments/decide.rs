@@ -1,7 +1,9 @@
 //! Handlers that list the payments in doubt, and commit two operators' manual decision on one.
 
 use super::decisions::{DecisionTarget, ProposalError, Proposals, Submission};
-use crate::api::{DecideRequest, DecisionEffect, Done, InDoubt, Proposed, QueryChannelRequest, StaffRole};
+use crate::api::{
+    DecideRequest, DecisionEffect, Done, InDoubt, Proposed, QueryChannelRequest, StaffRole,
+};
 use crate::auth::access::Caller;
 use crate::clock;
 use crate::engine::input::{AdminCommand, Ruling};

@@ -80,7 +80,8 @@ impl Visit {
         let Some(code) = self.link.code_path() else { return Ok(()) };
         // A page also polls older purchases.
         let sealer = &self.checkout().keys().sealer;
-        let known = self.browser.cookie().and_then(|LastPaid(path)| CheckoutLink::open(sealer, &path));
+        let known =
+            self.browser.cookie().and_then(|LastPaid(path)| CheckoutLink::open(sealer, &path));
         if known.is_some_and(|it| it.issued_ms >= self.link.issued_ms) {
             return Ok(());
         }

@@ -213,8 +213,12 @@ impl Engine {
                 (unvoided, format!("{unpaid} without a void: have the provider release the amount"))
             }
             (Ruling::NotMoved, _) => (code, unpaid.into()),
-            (_, true) => ("refunded", format!("{moved} is refunded, then the payment becomes CLOSED")),
-            (_, false) => ("paid", format!("the payment becomes PAID for {moved} (requested: {requested})")),
+            (_, true) => {
+                ("refunded", format!("{moved} is refunded, then the payment becomes CLOSED"))
+            }
+            (_, false) => {
+                ("paid", format!("the payment becomes PAID for {moved} (requested: {requested})"))
+            }
         }
     }
 
@@ -349,8 +353,12 @@ fn follow_up_preview(follow_up: Option<&FollowUp>, choice: Ruling) -> Effect {
         (FollowUpKind::Capture, Ruling::NotMoved) => {
             ("voided", "the authorisation is voided, then the payment becomes FAILED".into())
         }
-        (FollowUpKind::Capture, _) => ("paid", "the payment becomes PAID for the captured amount".into()),
-        (kind, Ruling::NotMoved) => ("follow_up_failed", format!("the {} becomes FAILED", kind.label())),
+        (FollowUpKind::Capture, _) => {
+            ("paid", "the payment becomes PAID for the captured amount".into())
+        }
+        (kind, Ruling::NotMoved) => {
+            ("follow_up_failed", format!("the {} becomes FAILED", kind.label()))
+        }
         (kind, _) => ("follow_up_succeeded", format!("the {} becomes SUCCESS", kind.label())),
     }
 }
