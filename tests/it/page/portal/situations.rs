@@ -121,7 +121,7 @@ fn what_waits_or_has_failed_shows_its_cause_and_the_next_step() {
     shop.page.visit("operations");
     shop.page.shows(".rows", "poor Failed Insufficient funds");
 
-    wallet.replan("--payer-never=100%\n--refund-unfunded=3600s\n");
+    wallet.replan("--payer-after=1s\n--payer-never=100%\n--refund-unfunded=3600s\n");
     shop.pay_by_wallet("slow");
     shop.open_until("payment?id=slow", "The customer has not paid yet.");
     shop.page.value(
