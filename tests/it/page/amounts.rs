@@ -39,10 +39,15 @@ fn an_owner_finds_payments_and_a_payer_outlasts_an_outage() {
 
     let code = cluster.admin(1, &["merchant", "code", "create", SHOP, "--amount", "1800"]);
     cluster.sites().for_each(|site| cluster.kill(site));
+    // The page of a failed sign-in has `again`.
+    page.open_tab(code.lines().last().unwrap());
+    page.shows("main", "do not pay again");
+    page.run_first("(parse => JSON.parse = it => ({ ...parse(it), again: '/' }))(JSON.parse)");
+    page.value("location.reload()");
+    page.until("document.querySelector('main a[href=\"/\"]')");
+    assert!(!page.text("main").contains("by itself"));
     page.open_tab(code.lines().last().unwrap());
     page.shows("[data-state=unavailable] main", "do not pay again. This page updates by itself.");
-    let after_sign_in = "page.again = '/'; final_panel('unavailable')[3].textContent";
-    assert_eq!(page.value(after_sign_in), "If you have paid, do not pay again.");
     cluster.start();
     page.shows("[data-state=open] .price", "¥18.00");
 

@@ -236,7 +236,8 @@ fn a_reminder_outlasts_a_cancelled_purchase(it: &mut Fixture) {
     it.browser.shows("main dl", &receipt);
     assert!(it.address().starts_with(&code), "forwarding the page shares only the code");
 
-    let older = it.browser.value("PATH");
+    let data = "JSON.parse(document.getElementById('data').textContent)";
+    let older = it.browser.value(&format!("{data}.path"));
     it.tap("again");
     it.browser.shows("#previous1", "You already paid");
     for button in ["pay-wechatpay", "proceed"] {
@@ -244,10 +245,11 @@ fn a_reminder_outlasts_a_cancelled_purchase(it: &mut Fixture) {
     }
     it.confirm("18.00");
     it.receipt();
-    let newer = it.browser.value("PATH");
-    it.browser.value(&format!("void call({older} + '/status').then(it => window.older = it)"));
+    let newer = it.browser.value(&format!("{data}.path"));
+    let poll = format!("fetch({older} + '/status').then(it => it.json())");
+    it.browser.value(&format!("void {poll}.then(it => window.older = it)"));
     it.browser.until("window.older?.own && older.state == 'paid'");
     it.tap("again");
     it.browser.shows("#previous", "You already paid");
-    assert_eq!(it.browser.value("page.status.last_paid.path"), newer);
+    assert_eq!(it.browser.value(&format!("{data}.status.last_paid.path")), newer);
 }
