@@ -44,7 +44,7 @@ fn an_owner_finds_payments_and_a_payer_outlasts_an_outage() {
     page.shows("main", "do not pay again");
     page.run_first("(parse => JSON.parse = it => ({ ...parse(it), again: '/' }))(JSON.parse)");
     page.value("location.reload()");
-    page.until("document.querySelector('main a[href=\"/\"]')");
+    page.until("!!document.querySelector('main a[href=\"/\"]')");
     assert!(!page.text("main").contains("by itself"));
     page.open_tab(code.lines().last().unwrap());
     page.shows("[data-state=unavailable] main", "do not pay again. This page updates by itself.");
