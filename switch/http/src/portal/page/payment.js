@@ -17,6 +17,8 @@ import { KINDS, ORIGINS, REASONS, wallet_name, word } from "./words.js";
 
 /** While something is open, the screen reloads after pauses that double from the first to the last. */
 const FIRST_PAUSE_MS = 1000, LAST_PAUSE_MS = 32_000;
+/** Tags with a line of their own, and those that only the checkout needs. */
+const UNLISTED_TAGS = ["store", "subject", "appid", "checkout", "wallets"];
 
 const is_payment = (/** @type {Line} */ line) => line.kind === "payment";
 
@@ -49,7 +51,7 @@ function details(payment, { others, advice }, refunder) {
   const refunded = is_paid ? others.reduce((all, it) => all - it.net, 0) : 0;
   const reserved = others.filter(it => it.kind === "refund" && !it.at).reduce((all, it) => all + it.amount, 0);
   return html`${advice.map(advice_notice)}
-    ${refunder.notices(payment)}
+    ${refunder.notices(payment, others)}
     <section class="card order" aria-label=${t("Payment")}><div class="amount"><p class="figure">${cash(is_paid ? moved : amount, currency)}</p>${state_badge(payment, refunded)}</div>
     ${is_paid ? html`<div class="actions spread"><a class="button" href=${receipt_address(payment)}>${t("Receipt")}</a>${refunder.button(payment, refunded + reserved)}</div>` : nothing}
     ${facts([
@@ -64,7 +66,7 @@ function details(payment, { others, advice }, refunder) {
       [t("Order ID"), payment.out_trade_no],
       [t("Wallet's ID"), wallet_id(payment)],
       [t("Platform's ID"), payment.transaction_id],
-      ...Object.entries(tags ?? {}).filter(([name]) => !["store", "subject"].includes(name))
+      ...Object.entries(tags ?? {}).filter(([name]) => !UNLISTED_TAGS.includes(name))
         .map(([name, value]) => /** @type {[unknown, unknown]} */ ([name === "code" ? t("Collection code") : written(name), written(value)])),
     ])}</section>
     ${others.length ? card(t("Refunds and other records"), html`<ul class="rows">${others.map(follow_up)}</ul>`) : nothing}`;

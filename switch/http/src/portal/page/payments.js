@@ -75,7 +75,7 @@ const store_picker = chosen =>
 const form = ({ amount, id, from, to, time, store, scene, view }) => html`
   <form novalidate class="card search" role="search" @submit=${checked(values => go(address("payments", { ...values, id: typed_id(values.id), view })))}>
     ${field(t("Amount"), "amount", { value: amount, mode: "decimal", hint: "0.00", check: text => amount_filter(text) })}
-    ${field(t("Transaction or order ID"), "id", { value: id, max: 96, hint: t("or transaction's last 4") })}<button class="main">${t("Search")}</button>
+    ${field(t("Transaction or order ID"), "id", { value: id, max: 96, hint: t("transaction's last 4") })}<button class="main">${t("Search")}</button>
     <details ?open=${!!(from || to || time || store || scene)}><summary>${t("More filters")}</summary><div class="fields">
       ${field(t("First day"), "from", { value: from, type: "date" })}${field(t("Last day"), "to", { value: to, type: "date" })}
       ${field(t("At about"), "time", { value: time, type: "time" })}${own_store() ? nothing : store_picker(store)}

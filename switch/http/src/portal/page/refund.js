@@ -99,8 +99,10 @@ export class Refunder {
     return is_offered ? this.task.button(t("Refund"), () => this.start(payment), "main") : nothing;
   }
 
-  /** @param {Line} payment */
-  notices({ currency }) {
+  /** @param {Line} payment @param {{ out_refund_no?: string | null }[]} others */
+  notices({ currency }, others) {
+    // "Requested" is outdated once the refund is listed with its own state.
+    if (this.outcome?.[0] === "info" && others.some(it => it.out_refund_no === this.accepted_id)) this.outcome = undefined;
     const repeat = async (/** @type {RefundRequest} */ request) => {
       this.outcome = await this.send(request, currency);
       this.reload();

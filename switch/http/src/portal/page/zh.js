@@ -110,7 +110,7 @@ export const TEXTS = {
   "All days": "全部日期",
   "All stores": "全部门店",
   "Transaction or order ID": "交易单号或商户单号",
-  "or transaction's last 4": "交易单号可只填后 4 位",
+  "transaction's last 4": "交易单号可只填后 4 位",
   "Enter a whole ID from the customer's bill, or the last 4 or more digits of its transaction ID. For those digits, check the days too.": "请填写顾客账单上完整的交易单号或商户单号，或交易单号的末几位（至少 4 位）。只填末几位时，请同时核对日期。",
   "Enter the amount before any discount, or choose other days.": "请输入优惠前的金额，或换个日期。",
   "Try other days, or fewer conditions.": "请换个日期，或减少筛选条件。",
