@@ -34,6 +34,14 @@ fn an_outage_is_one_alarm_and_a_drain_is_named() {
     page.shows("h1", "ChannelDown code (since ");
     page.shows("h1", "Also at channel order.");
     assert_eq!(page.value("document.querySelectorAll('.troubles li').length"), 1);
+
+    page.visit("sites");
+    page.click("中文");
+    page.shows("nav", "站点");
+    page.value(OUTAGE);
+    page.value(EDITED_STATUS);
+    page.until("document.querySelector('.banner')?.innerText.includes('渠道 order')");
+    assert_eq!(page.value("document.querySelector('.banner .aside').checkVisibility()"), true);
 }
 
 #[test]

@@ -37,7 +37,7 @@ function figures({ site, state, leads, lag_s }) {
     [t("Shards led"), number(leads)],
     [t("Responses per second"), per_second("answers")],
     [t("Rejections per second"), per_second("refusals")],
-    [t("Top rejection reason, last minute"), most_refused && word(most_refused)],
+    [t("Top rejection reason, last minute"), most_refused && (by_code(`rejection.${most_refused}`) || word(most_refused))],
     [t("Free disk space"), `${number(Math.round(log.disk_free_bytes / 2 ** 30))} GiB`],
     [t("Write latency, p99"), ms(log.fsync_us_p99 == null ? null : log.fsync_us_p99 / 1000)],
     lag,

@@ -88,7 +88,7 @@ export const known_gaps = ({ gaps, silent_sites }) => gaps.filter(({ why }) => w
 export function not_final(statement, effect) {
   const { silent_sites, books_error } = statement, gaps = known_gaps(statement);
   const causes = Object.keys(CAUSES).filter(why => gaps.some(gap => gap.why === why)).map(why => CAUSES[why]);
-  if (books_error) causes.push(t("The books could not be read."));
+  if (books_error) causes.push(t("The books are not available for the whole period."));
   return html`${silent_sites.map(site => missing_site(site))}
     ${causes.length ? notice("wait", html`<span>${effect} ${causes.join(" ")}${aside(books_error)}</span>`) : nothing}`;
 }
