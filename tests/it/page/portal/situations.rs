@@ -124,9 +124,10 @@ fn what_waits_or_has_failed_shows_its_cause_and_the_next_step() {
     wallet.replan("--payer-after=1s\n--payer-never=100%\n--refund-unfunded=3600s\n");
     shop.pay_by_wallet("slow");
     shop.open_until("payment?id=slow", "The customer has not paid yet.");
+    // The shop's zone depends on the hour of the run. This time is on 4 March in all of them.
     shop.page.value(
         "window.intercept = (path, options) => path.endsWith('/advice')
-            ? Response.json({ cause: 'NO_ACCEPTANCE', executes_by: Date.parse('2099-03-04T04:00Z') })
+            ? Response.json({ cause: 'NO_ACCEPTANCE', executes_by: Date.parse('2099-03-04T11:30Z') })
             : real(path, options)",
     );
     shop.page.click("Refresh");
