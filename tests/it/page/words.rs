@@ -83,6 +83,15 @@ fn a_discount_and_a_fields_error_are_told_in_chinese() {
     page.shows("dialog", "商户 tea 已创建");
     page.click("关闭");
 
+    page.visit("merchant?mch=M000001");
+    page.click("修改: 每分钟支付笔数");
+    page.fill("value", "1");
+    page.click("下一步");
+    page.click("确认调整");
+    page.shows("dialog > .told", "M000001 的“每分钟支付笔数”已调整为 1。");
+    page.shows("dialog > .told", "请将突发请求数设为不超过 1。");
+    page.click("关闭");
+
     page.visit("payments?kind=payment");
     page.fill("currency", "RMB");
     page.press("Enter");

@@ -69,11 +69,13 @@ function health({ health, down_at, drained, breakers }) {
 /** @param {Drain} [drain] */
 const endless = drain => (drain?.until_ms ? undefined : drain);
 
-/** @param {number} channel @param {boolean} drained @param {object[]} [windows] */
+/** @param {number} channel @param {boolean} drained @param {{ since_ms: number, until_ms: number }[]} [windows] */
 async function send(channel, drained, windows) {
   const { done } = await post("/v1/channel/drain", { channel, drained, windows });
+  const name = channel_name(channel), drain_text = drained ? t("Drained channel {name}", { name }) : t("Undrained channel {name}", { name });
+  const periods = windows?.map(it => `${drained ? t("Maintenance") : t("Cancel maintenance")}: ${name}, ${minute(it.since_ms)} – ${minute(it.until_ms)}`);
   // No page shows a channel's number.
-  return succeeded(done.replace(`channel ${channel} `, () => `channel ${channel_name(channel)} `));
+  return succeeded(done.replace(`channel ${channel} `, () => `channel ${name} `), periods ?? drain_text);
 }
 
 /** @param {Channel} channel @param {() => void} after */

@@ -6,7 +6,7 @@ import { ask } from "./dialog.js";
 import { minute } from "./format.js";
 import { IGNORED, assign, has_keys, key_owner, new_key_fields, takes_keys } from "./key_form.js";
 import { account_name, key_state, load_keys, waiting_keys } from "./keys.js";
-import { t } from "./language.js";
+import { by_code, t } from "./language.js";
 import { channels } from "./live.js";
 import { merchant_label, merchant_names, remember } from "./names.js";
 import { approval, aside, badge, card, change_button, facts, failed, field, items, loaded, merchant_link, notice, select, silent_sites } from "./parts.js";
@@ -90,6 +90,12 @@ function describe({ mch, service, old, account }, effects = [], form) {
   return html`${t("{service} changes from {from} to {to}.", { service: set_name(service), from, to })}${effects.map(it => describe_effect(it, form))}`;
 }
 
+/** @param {Target} change @param {{ done: string, pending: boolean, effects?: Effect[] }} response */
+function assigned(change, response) {
+  const result = by_code("done.account", { mch: owner(change), service: set_name(change.service), account: change.account || t("no account") });
+  return approval(response, [result, response.effects?.map(it => describe_effect(it))]);
+}
+
 /** The changed set comes first. @param {Target} change @param {Query} form */
 export async function load_effects(change, form = {}) {
   /** @type {Effect[]} */
@@ -116,7 +122,7 @@ function change_account({ id: mch, accounts }, needs_approval, after) {
     is_grave: true,
     run: async values => {
       const change = request(values), reports = await set_up(has_keys(change.service, values) ? [change] : []);
-      const [tone, text] = approval(await assign(needs_approval ? "/v1/account/propose" : "/v1/account", change, reports.length > 0));
+      const [tone, text] = assigned(change, await assign(needs_approval ? "/v1/account/propose" : "/v1/account", change, reports.length > 0));
       return [tone, text, reports];
     },
     after,
@@ -125,7 +131,7 @@ function change_account({ id: mch, accounts }, needs_approval, after) {
 
 /** @param {Target} change */
 const target = ({ mch, shard, service, account }) => ({ ...(mch ? { mch } : { shard }), service, account });
-/** @param {Proposal} proposal */
+/** @param {Target} change */
 const owner = ({ mch }) => (mch ? merchant_label(mch) : t("all merchants without their own"));
 
 /** @param {Proposal[]} parts @param {() => void} after */
@@ -141,7 +147,7 @@ const approve = (parts, after) => ask({
   run: async () => {
     const responses = [];
     for (const part of parts) responses.push(await post("/v1/account/propose?approve=true", { ...target(part), old: part.old }));
-    return approval(responses.find(({ pending }) => pending) ?? responses[0]);
+    return assigned(parts[0], responses.find(({ pending }) => pending) ?? responses[0]);
   },
   after,
 });

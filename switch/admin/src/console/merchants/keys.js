@@ -5,7 +5,7 @@ import { Failure, get, post, session, site_now } from "./api.js";
 import { ask } from "./dialog.js";
 import { date } from "./format.js";
 import { IGNORED, base_version, change_lines, changed_fields, fields_of, key_fields, key_label, key_owner, probed, secret_appid, send_keys, sign_in_loss } from "./key_form.js";
-import { t } from "./language.js";
+import { by_code, t } from "./language.js";
 import { is_fresh, samples } from "./live.js";
 import { aside, badge, change_button, facts, notice, posted } from "./parts.js";
 import { key_warnings, trial } from "./trial.js";
@@ -108,7 +108,8 @@ const decision = (keys, version, action, after, run, warning = "") => change_but
 /** The versions that wait for an operator or for the provider. @param {Keys} keys @param {() => void} after @param {Account} [account] A merchant's. */
 export function waiting_keys(keys, after, account) {
   const { proposed, pending } = keys;
-  const discard = (/** @type {Version} */ it) => decision(keys, it, t("Discard"), after, request => posted("/v1/account/keys/discard", request));
+  const discard = (/** @type {Version} */ it) => decision(keys, it, t("Discard"), after, request => posted("/v1/account/keys/discard", request,
+    by_code("done.keys_discarded", { account: account_name(keys), version: it.version })));
   const approve = (/** @type {Version} */ it) => decision(keys, it, t("Approve"), after, async request => {
     await post("/v1/account/keys/approve", request);
     return it.removes ? ["good", t("The keys are removed.")] : outcome(account, keys, it.version);

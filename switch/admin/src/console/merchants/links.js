@@ -53,7 +53,7 @@ export const close_link = (mch, known, after) => ask({
   is_grave: true,
   run: async ({ link }) => {
     await post("/v1/merchant/link/close", { mch, id: link });
-    return ["good", t("The link accepts no new payment. Search for its ID to see how an earlier one ended.")];
+    return ["good", t("The link accepts no new payment. Search for its ID to see how an earlier one ended."), facts([[t("Link ID"), link]])];
   },
   after,
 });

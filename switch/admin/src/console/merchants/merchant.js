@@ -57,6 +57,13 @@ function limit_request({ id }, { key, currency }, { value, span }) {
   return { wanted, body: { mch: id, [key]: wanted, currency: currency || undefined, for_ms: Number(span) || undefined } };
 }
 
+/** Translates the site's warning that the burst exceeds the lowest rate that a change affects. @param {Limits} limits @param {Limit} limit @param {number} wanted */
+function burst_warning(limits, { key }, wanted) {
+  const rates = Object.keys(RATES).filter(it => it !== "burst").map(it => limits[it]).filter(Boolean);
+  const [burst, rate] = key === "burst" ? [wanted, Math.min(...rates)] : [limits.burst, wanted];
+  return by_code("done.burst", { burst, rate });
+}
+
 /** @param {Merchant} merchant @param {Limit} row @param {() => void} after */
 function change_limit(merchant, row, after) {
   // A currency has no row before its first payment or limit.
@@ -65,6 +72,10 @@ function change_limit(merchant, row, after) {
   const current = (/** @type {Limit} */ limit) => limit_text(limit, value_of(merchant.limits, limit));
   const label = (/** @type {Limit} */ limit) => (limit.key in RATES ? t("New value") : limit.currency ? t("New value in {currency}; 0 for no limit", { currency: limit.currency })
     : t("New value in minor units, such as fen or cents; 0 for no limit"));
+  const expiry = (/** @type {Query} */ values) => {
+    const span = DURATIONS.find(([ms]) => ms === values.span)?.[1];
+    return span ? t("After {span}, the previous limit is restored.", { span }) : t("The change does not expire.");
+  };
   ask({
     title: t("Change a limit of {id}", { id: merchant_label(merchant.id) }),
     body: values => html`<p>${rich("{limit}: now {value}.", { limit: limit_name(row), value: html`<b>${current(row)}</b>` })}</p>
@@ -72,15 +83,16 @@ function change_limit(merchant, row, after) {
       ${takes_currency ? field(t("Only in this currency (optional)"), "currency", { hint: "HKD", max: 3 }) : nothing}
       ${select(t("Valid for"), "span", [["0", t("Indefinitely")], ...DURATIONS])}`,
     preview: async values => {
-      const limit = chosen(values), now = current(limit), span = DURATIONS.find(([ms]) => ms === values.span)?.[1];
+      const limit = chosen(values), now = current(limit);
       const change = t("“{limit}” changes from {now} to {next} immediately.", { limit: limit_name(limit), now, next: limit_text(limit, limit_request(merchant, limit, values).wanted) });
-      return `${change} ${span ? t("After {span}, the previous limit is restored.", { span }) : t("The change does not expire.")}`;
+      return `${change} ${expiry(values)}`;
     },
     action: t("Change the limit"),
     run: async values => {
-      const { done, warning } = await post("/v1/limit", limit_request(merchant, chosen(values), values).body);
+      const limit = chosen(values), { wanted, body } = limit_request(merchant, limit, values), { done, warning } = await post("/v1/limit", body);
+      const translation = by_code("done.limit", { mch: merchant_label(merchant.id), limit: limit_name(limit), next: limit_text(limit, wanted), expiry: expiry(values) });
       const changed = sentence(done).replace(row.key, key => `“${RATES[key] ?? AMOUNTS[key]}”`);
-      return warning ? ["wait", translated(by_code("done.warning"), `${changed} ${sentence(warning)}`)] : succeeded(changed);
+      return warning ? ["wait", translated(translation + burst_warning(merchant.limits, limit, wanted), `${changed} ${sentence(warning)}`)] : succeeded(changed, translation);
     },
     after,
   });
@@ -94,7 +106,7 @@ function suspend({ id }, suspended, after) {
       ${field(suspended ? t("Reason or ticket number") : t("Reason (optional)"), "note", { required: suspended, max: NOTE_MAX })}`,
     action: suspended ? t("Suspend {id}", { id }) : t("Resume {id}", { id }),
     is_grave: suspended,
-    run: ({ note }) => posted("/v1/merchant/suspend", { mch: id, suspended, note }),
+    run: ({ note }) => posted("/v1/merchant/suspend", { mch: id, suspended, note }, by_code(suspended ? "done.suspended" : "done.resumed", { mch: merchant_label(id) })),
     after,
   });
 }

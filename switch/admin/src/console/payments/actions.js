@@ -15,9 +15,9 @@ const subject = ({ mch_id, out_trade_no, amount, currency }) =>
   facts([[t("Merchant"), merchant_label(mch_id)], [t("Order ID"), out_trade_no], [t("Order amount"), money(amount, currency)]]);
 
 /** @param {string} action @param {Story} story @returns {Promise<Outcome>} */
-async function send(action, { mch_id: mch, out_trade_no }, fields = {}) {
-  await post(`/v1/payment/${action}`, { mch, out_trade_no, ...fields });
-  return ["info", t("The request is accepted. The payment's page shows its outcome.")];
+async function send(action, story, fields = {}) {
+  await post(`/v1/payment/${action}`, { mch: story.mch_id, out_trade_no: story.out_trade_no, ...fields });
+  return ["info", t("The request is accepted. The payment's page shows its outcome."), subject(story)];
 }
 
 /** @param {Story} story @param {() => void} after */

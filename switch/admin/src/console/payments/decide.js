@@ -95,6 +95,7 @@ const form = (item, { choice, ...values }) => html`<p>${what_was_asked(item)} ${
 
 /** @param {InDoubt} item @param {() => void} after */
 function decide(item, after) {
+  let effect = "";
   ask({
     title: item.out_refund_no ? t("Decide {id} of payment {order} of {mch}", { id: item.out_refund_no, order: item.out_trade_no, mch: merchant_label(item.mch_id) })
       : t("Decide payment {order} of {mch}", { order: item.out_trade_no, mch: merchant_label(item.mch_id) }),
@@ -102,15 +103,14 @@ function decide(item, after) {
     preview: async values => {
       /** @type {{ done: string, codes: string[], moved: number }} */
       const { done, codes, moved } = await post("/v1/decide/check", request(item, values));
-      const effect = codes.map(code => by_code(`decision.${code}`, { amount: money(moved, item.currency), kind: kind_of(item) })).join("");
-      const translation = by_code("decision.preview", { effect });
-      return translated(translation, `Once two operators have chosen this, ${done}. This cannot be undone.`);
+      effect = codes.map(code => by_code(`decision.${code}`, { amount: money(moved, item.currency), kind: kind_of(item) })).join("");
+      return translated(by_code("decision.preview", { effect }), `Once two operators have chosen this, ${done}. This cannot be undone.`);
     },
     action: t("Send my decision"),
     run: async values => {
       try {
         const { done, pending } = await propose("/v1/decide", request(item, values));
-        return pending ? ["info", translated(by_code("decision.proposed"), `Nothing is decided yet. ${sentence(done)}`)] : succeeded(done);
+        return pending ? ["info", translated(by_code("decision.proposed", { effect }), `Nothing is decided yet. ${sentence(done)}`)] : succeeded(done, effect);
       } catch (error) {
         if (Failure.of(error).code !== "contradicted") throw error;
         return ["bad", t("The other operator chose otherwise, so nothing is decided. The list now shows their choice.")];

@@ -42,7 +42,8 @@ function checked_amount(story, values) {
 /** @param {Story} story @param {Pending} pending @param {RefundRequest} request @returns {Promise<Outcome>} */
 async function send({ mch_id: mch, out_trade_no, currency }, pending, request) {
   const result = await pending.send(request, () => post("/v1/refund", { mch, out_trade_no, currency, ...request }));
-  if (!(result instanceof Failure)) return ["info", t("The refund is accepted. The payment's page shows its outcome.")];
+  const details = facts([[t("Merchant"), merchant_label(mch)], [t("Order ID"), out_trade_no], [t("Amount"), money(request.amount, currency)], [t("Refund ID"), request.out_refund_no]]);
+  if (!(result instanceof Failure)) return ["info", t("The refund is accepted. The payment's page shows its outcome."), details];
   if (result.code !== "refunds_changed") throw result;
   return ["bad", t("This refund was not made, because the payment's refunds have changed. Close this and review them.")];
 }

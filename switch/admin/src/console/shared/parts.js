@@ -4,7 +4,7 @@ import { html, nothing } from "./lit-html.js";
 import { address, go, payment_address } from "./address.js";
 import { Failure, may_change, post } from "./api.js";
 import { ended, moment, sentence } from "./format.js";
-import { by_code, t } from "./language.js";
+import { IS_CHINESE, by_code, t } from "./language.js";
 import { merchant_name } from "./names.js";
 import { redraw } from "./redraw.js";
 import { badge, checked, copy_button, field, notice, save_file, written } from "./widgets.js";
@@ -37,14 +37,17 @@ export const merchant_link = id =>
   html`<a href=${address("merchant", { mch: id })}>${merchant_name(id) ? html`${written(merchant_name(id))} <small>${id}</small>` : id}</a>`;
 /** @param {{ mch_id: string, out_trade_no: string }} payment */
 export const order_link = payment => html`<a class="number" href=${payment_address(payment)}>${payment.out_trade_no}</a>`;
-/** A translation above the site's own English text, or else that text alone. @param {string} translation @param {string} english */
+/** A translation above the site's own English text, or else that text alone. @param {unknown} translation @param {string} english */
 export const translated = (translation, english) => (translation ? html`<span>${translation}<small class="aside" lang="en">${english}</small></span>` : english);
 /** @param {Failure} failure */
 export const explained = ({ code, reason, message }) => translated(by_code(`reason.${reason}`) || by_code(`error.${code}`), sentence(message));
-/** The outcome of a change, in the site's words. @param {string} done @returns {[Tone, unknown]} */
-export const succeeded = done => ["good", translated(by_code("done"), sentence(done))];
-/** Makes a change, and returns its outcome. @param {string} path @param {object} body */
-export const posted = async (path, body) => succeeded((await post(path, body)).done);
+/**
+ * The outcome of a change, in the site's words.
+ * @param {string} done @param {unknown} [translation] Names what `done` names, where the dialog's title does not. @returns {[Tone, unknown]}
+ */
+export const succeeded = (done, translation) => ["good", translated(IS_CHINESE && [by_code("done"), translation], sentence(done))];
+/** Makes a change, and returns its outcome. @param {string} path @param {object} body @param {unknown} [translation] */
+export const posted = async (path, body, translation) => succeeded((await post(path, body)).done, translation);
 
 /** The value of a form's only field. Sent unchanged, it could only undo a colleague's change. @param {string} value @param {string | undefined} shown */
 export function edited(value, shown) {
@@ -60,9 +63,9 @@ export function unreadable_file() {
   throw new Failure("input", t("A file has changed or cannot be read. Choose it again."));
 }
 
-/** The outcome of a request that may need a second operator. @param {{ done: string, pending: boolean }} response @returns {Outcome} */
-export const approval = ({ done, pending }) =>
-  (pending ? ["info", t("Nothing has changed yet. A second operator must confirm the same change.")] : succeeded(done));
+/** The outcome of a request that may need a second operator. @param {{ done: string, pending: boolean }} response @param {unknown} [translation] @returns {Outcome} */
+export const approval = ({ done, pending }, translation) =>
+  (pending ? ["info", t("Nothing has changed yet. A second operator must confirm the same change.")] : succeeded(done, translation));
 
 /** A button that only operators see. @param {string} text @param {() => void} click @param {string} subject Tells equal buttons apart. */
 export const change_button = (text, click, subject = "") =>
