@@ -144,6 +144,13 @@ fn the_console_shows_a_csv_bill_in_its_own_currency() {
     page.confirm("Accept", "Accepted");
 
     let statement = format!("statement?mch=M000001&from={day}&to={day}");
+    page.visit(&statement);
+    page.click("Save as CSV");
+    let saved = deployment.file(&format!("statement_M000001_{day}_{day}.csv"));
+    let row = format!("{day},\"M000001\",\"CSV cardsJPY\",JPY,1,1250,0,0,");
+    wait_until("the statement's file", || {
+        std::fs::read_to_string(&saved).is_ok_and(|it| it.contains(&row) && it.contains(",8,1242,"))
+    });
     let month = format!("month?month={}", &day.to_string()[..7]);
     for (view, gross, net) in [(statement, "1,250", "1,242"), (month, "1,875", "1,863")] {
         page.visit(&view);

@@ -117,6 +117,7 @@ fn an_upload_is_recorded_and_waits_for_the_site_that_reconciles() {
     page.shows("main", "Results of site 2 are missing");
     let shown = page.text("main");
     assert!(!shown.contains("without a bill") && !shown.contains("Bill missing"), "{shown}");
+    assert!(!shown.contains("Save as CSV"), "{shown}");
     cluster.bring_up(2);
     wait_until("the page recovers by itself", || !page.text("main").contains("site 2 are missing"));
 }

@@ -4,10 +4,11 @@ import { html, nothing } from "./lit-html.js";
 import { address, current } from "./address.js";
 import { get, watch } from "./api.js";
 import { account_cell, bill_state, missing_site, reconciliation_heading } from "./bills.js";
+import { statement_file } from "./csv.js";
 import { day_text, decimal } from "./format.js";
 import { t } from "./language.js";
 import { merchant_field, merchant_label } from "./names.js";
-import { aside, card, empty, field, filter_form, loaded, notice, print_button, table } from "./parts.js";
+import { Download, aside, card, empty, field, filter_form, loaded, notice, print_button, table } from "./parts.js";
 import { Reconciler, bill_day } from "./reconcile.js";
 import { BILLERS, word } from "./words.js";
 
@@ -15,7 +16,7 @@ import { BILLERS, word } from "./words.js";
 /**
  * @typedef {{ payments: number, paid: number, refunds: number, refunded: number, discounts: number | null, fees: number, expected_fees: number | null, net: number,
  *   books_net: number | null, difference: number | null }} Sums
- * @typedef {Bill & { mch: string, paid: number, refunded: number }} Booked
+ * @typedef {Bill & { mch: string, payments: number, paid: number, refunds: number, refunded: number }} Booked
  * @typedef {{ mch: string, from: string, to: string, currency: string, complete: boolean, total: Sums, rows: (Bill & Sums)[],
  *   from_books?: Booked[], other_currencies?: {}[], gaps: (Bill & { why: string, accepted?: boolean })[], silent_sites: number[], books_error?: string | null }} Statement
  */
@@ -110,15 +111,29 @@ const shown = (statement, reconciler) => html`${not_final(statement, t("This sta
   <small>${t("Days are those of the providers' bills. Net of fees is gross less refunds, the merchant's discounts and fees. Shares are not deducted.")}
     ${t("Channels without bills are not included.")}</small>`;
 
+/** @param {Statement} statement */
+function exported(statement) {
+  const { mch, currency, from_books = [], gaps, books_error } = statement;
+  const headings = [t("Day"), t("Merchant ID"), t("Account"), t("Currency"), t("Paid payments"), t("Gross"), t("Number of refunds"), t("Refunded"),
+    t("Discounts"), t("Fees"), t("Net of fees"), t("Note")];
+  const bill = (/** @type {Bill} */ { day, service, account }) => ({ day, source: `${word(service, BILLERS)} ${account}` });
+  const note = books_error ? t("The books are not available for the whole period.") : "";
+  const billed = by_currency(statement).flatMap(part => part.rows.map(row => ({ ...row, ...bill(row), currency: part.currency, note })));
+  const booked = from_books.map(row => ({ ...row, ...bill(row), currency, note: t("These sums come from the books. They are not reconciled, and their fees are unknown.") }));
+  return statement_file(headings, mch, [...billed, ...booked], gaps.map(bill));
+}
+
 /** @param {Visit} visit @returns {Page} */
 export function open({ query: { mch, from = bill_day(7), to = bill_day(1), accepted_from_books }, signal }) {
   /** @type {Watched<Statement> | undefined} */
   const statement = mch ? watch(signal, () => get("/v1/statement", { mch, from, to, accepted_from_books }, signal)) : undefined;
-  const reconciler = new Reconciler(signal, () => statement?.reload());
-  const view = () => html`${reconciliation_heading("statement", statement?.value && !statement.value.silent_sites.length ? print_button() : nothing)}
+  const download = new Download(), reconciler = new Reconciler(signal, () => statement?.reload());
+  const actions = (/** @type {Statement} */ value) =>
+    html`${download.button(t("Save as CSV"), `statement_${mch}_${value.from}_${value.to}.csv`, async () => exported(value))}${print_button()}`;
+  const view = () => html`${reconciliation_heading("statement", statement?.value && !statement.value.silent_sites.length ? actions(statement.value) : nothing)}
     ${filter_form("statement", html`
       ${field(t("From"), "from", { value: from, type: "date" })}${field(t("To"), "to", { value: to, type: "date" })}
-      ${merchant_field(mch, { required: true })}<button>${t("Apply")}</button>`)}${reconciler.notice()}
+      ${merchant_field(mch, { required: true })}<button>${t("Apply")}</button>`)}${download.notice()}${reconciler.notice()}
     ${statement ? loaded(statement, value => shown(value, reconciler))
       : html`<div class="card">${empty(t("Choose a merchant"), t("A statement shows gross, refunds, fees and net of fees."))}</div>`}`;
   return { title: t("Statement"), view };

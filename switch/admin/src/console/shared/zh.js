@@ -1047,6 +1047,8 @@ export const TEXTS = {
   "Restarted IDs at {first} after a recovery": "恢复后，新编号从 {first} 开始",
   "Some bills differ from the books. These sums follow the bills.": "部分对账单与账本存在差异，以上金额以对账单为准。",
   "Expected fees": "按费率应收手续费",
+  "Number of refunds": "退款笔数",
+  "The bill is missing or not final": "对账单缺失或尚未最终确定",
   "This statement is not final.": "本账单尚未最终确定。",
   "The totals leave out days without a bill.": "合计不含缺少对账单的日期。",
   "Some bills have differences that nobody has accepted. The totals follow the bills.": "部分对账单存在尚未确认的差异，合计以对账单为准。",

@@ -2,8 +2,8 @@
 
 import { html, nothing } from "./lit-html.js";
 import { get, watch } from "./api.js";
-import { csv_file, text_cell } from "./csv.js";
-import { count, decimal } from "./format.js";
+import { statement_file } from "./csv.js";
+import { count } from "./format.js";
 import { t } from "./language.js";
 import { IS_WECHAT, Task, cash, download, loaded, month_of, month_picker } from "./parts.js";
 import { report_heading } from "./reports.js";
@@ -49,20 +49,12 @@ function part_view({ currency, total, rows }, { from, to }) {
     ], rows))}`;
 }
 
-/** A row for each bill, and none for the total, so that columns can be summed. @param {Statement} statement */
-function statement_file({ currencies, incomplete_days }) {
+/** @param {Statement} statement */
+function exported({ currencies, incomplete_days }) {
   const headings = [t("Day"), t("Merchant ID"), t("Wallet"), t("Currency"), t("Sales"), t("Received"), t("Number of refunds"), t("Refunded"),
     t("Your discounts"), t("Fees"), t("Net"), t("Note")];
-  const is_same = (/** @type {Bill} */ a, /** @type {Bill} */ b) => a.day === b.day && a.provider === b.provider;
-  const start = (/** @type {Bill} */ { day, provider }) => [day, text_cell(merchant.mch_id), text_cell(wallet_name(provider))];
-  const warning = text_cell(t("The bill is missing or not final"));
-  const billed = currencies.flatMap(({ currency, rows }) => rows.map(row => {
-    const major = (/** @type {number | null} */ minor) => (minor === null ? "" : decimal(minor, currency, String));
-    return [...start(row), currency, row.payments, major(row.paid), row.refunds, ...[row.refunded, row.discounts, row.fees, row.net].map(major),
-      incomplete_days.some(it => is_same(it, row)) ? warning : ""];
-  }));
-  const missing = incomplete_days.filter(it => !currencies.some(({ rows }) => rows.some(row => is_same(it, row))));
-  return csv_file([headings.map(it => text_cell(it)), ...billed, ...missing.map(it => [...start(it), ...Array(8).fill(""), warning])]);
+  const rows = currencies.flatMap(({ currency, rows }) => rows.map(row => ({ ...row, currency, source: wallet_name(row.provider) })));
+  return statement_file(headings, merchant.mch_id, rows, incomplete_days.map(({ day, provider }) => ({ day, source: wallet_name(provider) })));
 }
 
 /** @param {Visit} visit @returns {Page} */
@@ -75,7 +67,7 @@ export function open({ query, signal }) {
     ${statement.currencies.length ? statement.currencies.map(it => part_view(it, statement)) : statement.partial ? nothing : none}
     <small>${t("The statement follows the wallets' bills. Payments without a bill, such as some card payments, are not in it.")}</small>`;
   const actions = (/** @type {Statement} */ statement) => html`<div class="actions">
-    ${saving.button(t("Export"), async () => download(statement_file(statement), `statement_${merchant.mch_id}_${month}.csv`))}${IS_WECHAT ? nothing : print_button()}</div>`;
+    ${saving.button(t("Export"), async () => download(exported(statement), `statement_${merchant.mch_id}_${month}.csv`))}${IS_WECHAT ? nothing : print_button()}</div>`;
   const view = () => html`${report_heading("statement")}<div class="stack narrow">
     <div class="heading bottom">${month_picker("statement", month)}${watched.value?.currencies.length && !watched.value.partial ? actions(watched.value) : nothing}</div>${saving.notice()}${loaded(watched, content)}</div>`;
   return { title: t("Statement"), view };
