@@ -207,6 +207,7 @@ fn the_page_chimes_once_for_each_payment_and_warns_when_it_is_stale() {
     let _site = deployment.serve();
     sell(&caller, STORE, 5);
     page.shows("#summary", "¥1,012.55 共 3 笔");
+    page.shows("#latest", "平台交易号 …");
     reaches(page, "complete", 2);
     page.until("spoken.slice(2).join() == 'zh-CN 收款 0.05 元'");
     page.value("delete window.speechSynthesis");
