@@ -163,6 +163,7 @@ impl Model {
         }
         let at = usize::from(send.channel) - 1;
         let setup = ProviderSetup {
+            clock_lag_ms: 0,
             channel: &self.world.config.channels[at],
             defers_outcomes: self.shape.products[at].is_some_and(|it| it.contract.defers_outcomes),
             authorises: self.shape.business == Business::Authorisations,

@@ -145,6 +145,8 @@ pub struct ProviderSetup<'a> {
     pub shares: bool,
     /// Whether an acquirer may approve only a part of a purchase.
     pub approves_parts: bool,
+    /// How far the provider's clock may be behind the leader's, which sets the deadlines.
+    pub clock_lag_ms: u64,
 }
 
 /// A request as it arrives.

@@ -47,7 +47,8 @@ pub(super) fn handle(setup: ProviderSetup, charge: &mut Charge, request: &mut Re
         Operation::Query => state(contract, charge),
         Operation::Reverse if contract.rules.executes_within_us > 0 => {
             let until_ms = details.charge_begun_ms + contract.rules.executes_within_us / 1000;
-            assert!(request.wall_ms >= until_ms, "C28: the delayed charge {id} is closed early");
+            let leaders_ms = request.wall_ms + setup.clock_lag_ms;
+            assert!(leaders_ms >= until_ms, "C28: the delayed charge {id} is closed early");
             if !request.fails("fail a reversal or close", 15) && charge.waits_for_payer() {
                 close(charge);
             }

@@ -400,6 +400,7 @@ impl Setup {
 
     pub(super) fn provider_setup(&self, channel: u16) -> ProviderSetup<'_> {
         ProviderSetup {
+            clock_lag_ms: (self.skew_us / 2).div_ceil(MS),
             channel: &self.channels[usize::from(channel) - 1],
             defers_outcomes: self.product(channel).is_some_and(|it| it.contract.defers_outcomes),
             authorises: self.authorises,
