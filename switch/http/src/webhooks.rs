@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `file`, `stored` | the two kinds of webhook: which one gets an event, and what is counted |
 //! | `dispatcher` | the delivery loop of both |
-//! | `queues`, `pace`, `bypass` | which event is sent when |
+//! | `queues`, `pace`, `backoff`, `bypass` | which event is sent when |
 //! | `target` | a webhook's URL and keys; the signed request |
 //! | `sender`, `trust`, `budget` | connections |
 //! | `outcome` | how a request ended, and why |
@@ -16,6 +16,7 @@
 //! | `health`, `outage` | counters, log messages and stalls |
 
 mod acks;
+mod backoff;
 mod budget;
 mod bypass;
 mod dispatcher;

@@ -1,23 +1,19 @@
 //! Detects a fault on our side, such as blocked egress. Failed deliveries count as a stall only if
 //! they affect several merchants with no success in between.
 
+use super::backoff::MerchantSet;
 use super::health::Stall;
 use protocol::id::MchId;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The merchants whose webhook deliveries have failed since the last success.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Outage {
-    #[default]
-    Nobody,
-    One(MchId),
-    Several,
-}
+#[derive(Default)]
+pub(super) struct Outage(MerchantSet);
 
 impl Outage {
     pub(super) fn on_delivered(&mut self, stall: &mut Stall, now: Instant) {
-        *self = Self::Nobody;
+        self.0 = MerchantSet::Empty;
         stall.on_delivered(now);
     }
 
@@ -29,10 +25,8 @@ impl Outage {
         stall: &mut Stall,
         now: Instant,
     ) {
-        if *self == Self::Nobody || *self == Self::One(mch_id) {
-            *self = Self::One(mch_id);
-        } else {
-            *self = Self::Several;
+        self.0.insert(mch_id);
+        if self.0 == MerchantSet::Several {
             stall.expect_retry(age, now);
         }
     }

@@ -1,9 +1,10 @@
 //! Schedules the events that await delivery, in one queue for each webhook. Reads no clock.
 //!
-//! A stored webhook starts with one request at a time, earns one more with each success, and returns
-//! to one after a failure. [`Lane`]s keep dead and busy endpoints from taking all requests. A file
-//! webhook serves many merchants, so it slows down only when it asks for a pause.
+//! A webhook returns to one request at a time when its receiver fails, and earns one more with each
+//! success. A stored one also starts there. [`Lane`]s keep dead and busy endpoints from taking all
+//! requests.
 
+use super::backoff::Backoff;
 use super::bypass::{Bypass, Stamp};
 use super::outcome::Outcome;
 use super::pace::Pace;
@@ -69,7 +70,8 @@ pub(super) struct Job {
     pub(super) retries: u8,
     pub(super) target: Arc<Target>,
     lane: Lane,
-    is_bypass: bool,
+    /// The event's stamp, if the request bypasses the window.
+    bypass: Option<Stamp>,
 }
 
 struct Queue {
@@ -81,8 +83,7 @@ struct Queue {
     in_flight: Vec<(u64, Stamp)>,
     pace: Pace,
     bypass: Bypass,
-    /// The latest start of a request that succeeded.
-    last_success: Option<Instant>,
+    backoff: Backoff,
     is_slow: bool,
     /// For each lane, whether this queue is in `turns`.
     has_turn: [bool; 3],
@@ -112,13 +113,14 @@ impl Queue {
 
     fn start(&mut self, key: Key, lane: Lane, position: usize) -> Option<Job> {
         let (payload, retries) = self.waiting.remove(position)?;
-        let (stamp, is_bypass) = (Stamp::of(&payload.event), self.is_window_full());
+        let (stamp, is_bypass) = (self.bypass.stamp(&payload.event), self.is_window_full());
         if is_bypass {
             self.bypass.start(stamp);
         }
         self.bypass.is_stuck &= !self.waiting.is_empty();
         self.in_flight.push((payload.event.event_id, stamp));
-        Some(Job { key, payload, retries, target: Arc::clone(&self.target), lane, is_bypass })
+        let bypass = is_bypass.then_some(stamp);
+        Some(Job { key, payload, retries, target: Arc::clone(&self.target), lane, bypass })
     }
 
     fn has_space(&self, key: Key, total: usize) -> bool {
@@ -171,7 +173,7 @@ impl<R> Queues<R> {
             in_flight: Vec::new(),
             pace: Pace::default(),
             bypass: Bypass::default(),
-            last_success: None,
+            backoff: Backoff::default(),
             is_slow: false,
             has_turn: [false; 3],
         });
@@ -253,20 +255,21 @@ impl<R> Queues<R> {
     /// Ends a request. Returns its event's receipt, unless the event is queued again or its queue
     /// is gone.
     pub(super) fn finish(&mut self, job: Job, outcome: &Outcome, now: Instant) -> Option<R> {
-        let Job { key, payload, retries, target, lane, is_bypass } = job;
-        let event_id = payload.event.event_id;
+        let Job { key, payload, retries, target, lane, bypass } = job;
+        let (event_id, mch_id) = (payload.event.event_id, payload.event.mch_id);
         self.in_flight[lane as usize] -= 1;
         let queue = self.by_key.get_mut(&key)?;
         queue.in_flight.retain(|(id, _)| *id != event_id);
-        if is_bypass {
-            queue.bypass.finish(Stamp::of(&payload.event), outcome.is_delivered());
+        if let Some(stamp) = bypass {
+            queue.bypass.finish(stamp, outcome.is_delivered());
         }
         let started = now - Duration::from_millis(outcome.attempt.duration_ms.into());
         let is_prompt = outcome.is_delivered() && outcome.attempt.duration_ms < SLOW_MS;
         queue.pace.adapt(is_prompt && !queue.waiting.is_empty());
         let mut is_queued = false;
         if outcome.is_delivered() {
-            (queue.is_slow, queue.last_success) = (false, queue.last_success.max(Some(started)));
+            queue.is_slow = false;
+            queue.backoff.on_delivered(mch_id, started);
             queue.pace.on_delivered();
         } else if !key.is_file() && !Arc::ptr_eq(&queue.target, &target) {
             // The endpoint changed while this request was in flight, so the event goes to the new
@@ -274,9 +277,8 @@ impl<R> Queues<R> {
             queue.waiting.push_front((payload, retries));
             is_queued = true;
         } else {
-            // If a much later request succeeded meanwhile, the receiver fails only on this event.
-            let works = queue.last_success >= Some(started + Duration::from_millis(SLOW_MS.into()));
-            if !key.is_file() && !works {
+            queue.bypass.failed_merchant = Some(mch_id);
+            if queue.backoff.on_failed(mch_id, started) {
                 queue.is_slow = outcome.attempt.duration_ms >= SLOW_MS;
                 queue.bypass.is_stuck |= queue.is_slow && !queue.waiting.is_empty();
                 queue.pace = queue.pace.slowed();

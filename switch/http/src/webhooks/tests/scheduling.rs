@@ -136,13 +136,58 @@ fn an_event_in_flight_follows_a_new_url_once() {
 }
 
 #[test]
-fn a_file_webhook_keeps_its_speed_and_its_backlog_through_failures() {
+fn a_file_webhook_keeps_its_backlog_through_failures() {
     let (mut fixture, full, other) = (Fixture::new(), Key::File(0), Key::File(1));
     assert_eq!(fixture.add_to(full, 1, 0..FILE_EVENTS_MAX as u64 + 1), FILE_EVENTS_MAX);
     assert_eq!(fixture.add_to(other, 2, 0..10), 10);
     assert!(!fixture.queues.has_space(full) && fixture.queues.has_space(other));
     fixture.queues.tick(fixture.now + SECOND * 7_200);
-    assert_eq!([(); 2].map(|()| fixture.round(DeliveryResult::Timeout)), [74, 64]);
+    assert_eq!([(); 2].map(|()| fixture.round(DeliveryResult::Timeout)), [74, 1]);
+}
+
+#[test]
+fn a_dead_receiver_gets_one_request_at_a_time_and_its_backlog_when_it_is_back() {
+    for key in [stored_key(), Key::File(0)] {
+        let mut fixture = Fixture::new();
+        fixture.add_to(key, 0, 0..100);
+        let first = fixture.round(DeliveryResult::Connect) as u64;
+        fixture.add_to(key, 0, 100..100 + first);
+        assert_eq!([(); 3].map(|()| fixture.round(DeliveryResult::Connect)), [1, 1, 1]);
+        let rounds = [(); 8].map(|()| fixture.round(DeliveryResult::Delivered));
+        assert_eq!(rounds, [1, 2, 4, 8, 16, 32, 34, 0]);
+    }
+}
+
+#[test]
+fn a_shared_receiver_is_slowed_only_when_several_merchants_fail_without_a_recent_success() {
+    let (mut fixture, key) = (Fixture::new(), Key::File(0));
+    let failing_rounds = |fixture: &mut Fixture, merchant| {
+        assert_eq!(fixture.add_to(key, merchant, 0..128), 128);
+        [(); 2].map(|()| fixture.round(DeliveryResult::Rejected))
+    };
+    let deliver = |fixture: &mut Fixture| {
+        fixture.add_to(key, HEALTHY_MERCHANT, 0..1);
+        assert_eq!(fixture.round(DeliveryResult::Delivered), 1);
+    };
+    deliver(&mut fixture);
+    assert_eq!([1, 2].map(|merchant| failing_rounds(&mut fixture, merchant)), [[64, 64]; 2]);
+    deliver(&mut fixture);
+    fixture.now += SECOND * 60;
+    assert_eq!([1, 2].map(|merchant| failing_rounds(&mut fixture, merchant)), [[64, 64], [64, 1]]);
+}
+
+#[test]
+fn other_merchants_pass_the_backlog_of_one_that_hangs() {
+    let (mut fixture, key) = (Fixture::new(), Key::File(0));
+    fixture.add_to(key, 1, 0..100);
+    assert_eq!(fixture.round(DeliveryResult::Timeout), 64);
+    assert_eq!(fixture.start().len(), 1);
+    for id in 0..3 {
+        fixture.add_to(key, HEALTHY_MERCHANT, id..id + 1);
+        let job = fixture.start().pop().unwrap();
+        assert_eq!(job.payload.event.event_id, event(HEALTHY_MERCHANT, id).event.event_id);
+        fixture.queues.finish(job, &outcome(DeliveryResult::Delivered), fixture.now);
+    }
 }
 
 #[test]
@@ -335,9 +380,11 @@ fn a_receiver_that_is_down_gets_at_most_three_requests_and_one_without_new_event
     let mut throttles = paused(1);
     throttles.attempt.duration_ms = 3_000;
     for (limit, failure, most) in [(256, &hangs, 3), (1, &hangs, 1), (256, &throttles, 1)] {
-        let Run { in_flight, .. } = simulate(stored_key(), limit, &plan, failure);
-        assert!(in_flight[300..].iter().all(|count| *count <= most));
-        assert_eq!(in_flight[1_500..].iter().max(), Some(&1));
+        for key in [stored_key(), Key::File(0)] {
+            let Run { in_flight, .. } = simulate(key, limit, &plan, failure);
+            assert!(in_flight[300..].iter().all(|count| *count <= most));
+            assert_eq!(in_flight[1_500..].iter().max(), Some(&1));
+        }
     }
 }
 
