@@ -43,7 +43,7 @@ pub use growing::{FILE_RECORDS, GrowingFile};
 pub use jws::{JwsError, KeyError, KeySet, ReceiptKey};
 pub use lost::LossScope;
 pub use name::{FileName, Part};
-pub use page::{Days, Page};
+pub use page::{Days, Page, PageScan};
 pub use provider::{Provider, Providers};
 pub use query::{
     Defaults, ExportQuery, Format, GroupBy, LIMIT_DEFAULT, LIMIT_MAX, ListQuery, QueryError,

@@ -351,6 +351,21 @@ fn a_page_past_its_deadline_reports_its_progress() {
 }
 
 #[test]
+fn each_step_of_a_page_searches_one_row_group() {
+    let records = Vec::from_iter((0..20).map(|n| payment("M1", n, MIDNIGHT + n)));
+    // One sealed file with ten row groups.
+    let site = site(&records, (20, 2, u64::MAX));
+    let query = ListQuery::of(Filter { id_suffix: Some(short("0007")), ..Filter::default() });
+    let mut scan = site.view().page_scan(&query).unwrap();
+    // The first step lists the day.
+    for _ in 0..=10 {
+        assert_eq!(scan.step(false).unwrap(), None);
+    }
+    let page = scan.step(false).unwrap().unwrap();
+    assert_eq!((page.records, page.next), (vec![records[7].clone()], None));
+}
+
+#[test]
 fn open_records_are_listed_only_on_request_and_at_any_age() {
     let mut site = Site::new();
     let open =

@@ -28,13 +28,18 @@ use super::{Unavailable, View};
 use crate::clock;
 use slots::{Slot, SlotKind, Slots};
 
-/// The time after which a page is returned, even if it is not full.
+/// A page is returned after it has searched for this long, even if it is not full.
 const PAGE_MAX: Duration = Duration::from_millis(200);
+/// The same limit, but including the time for which the page has yielded to other queries.
+const PAGE_ELAPSED_MAX: Duration = Duration::from_secs(1);
 /// How long an export that filters by tag first scans for records whose tags are missing. If it
 /// finds such a record only later, the export is aborted midway.
 const TAGS_CHECK_MAX: Duration = Duration::from_secs(1);
 /// A long query yields after this time, at the end of its current Parquet row group.
 const SLICE: Duration = Duration::from_millis(5);
+/// A page yields sooner. With equal slices, one long search would more than double the time of
+/// every other query.
+const PAGE_SLICE: Duration = Duration::from_millis(1);
 /// A missing record may still arrive until the books are complete this far beyond its time, because
 /// its timestamp is the leader's and its block may still be in transit.
 const ARRIVAL_GRACE_MS: u64 = 5 * 60_000;
@@ -138,12 +143,20 @@ impl QueryRunner {
     /// # Errors
     /// [`ReportError`].
     pub async fn page(&self, caller: Querier, parameters: Parameters) -> Reply<Page> {
-        let work = move |view: &View| {
+        let task = QueryTask { slice: PAGE_SLICE, ..self.admit(caller, SlotKind::Short)? };
+        let scan = task.begin(move |view| {
             let (parameters, defaults) = scoped(view, caller, parameters)?;
             let query = ListQuery::parse(parameters, defaults)?;
-            Ok(read(view, caller, &query.filter)?.page(&query, Some(Instant::now() + PAGE_MAX))?)
-        };
-        self.run(caller, work).await
+            Ok(read(view, caller, &query.filter)?.page_scan(&query)?)
+        });
+        let (scan, deadline) = (scan.await?, Instant::now() + PAGE_ELAPSED_MAX);
+        let page = task.finish((scan, Duration::ZERO), move |(scan, spent)| {
+            let since = Instant::now();
+            let page = scan.step(*spent >= PAGE_MAX || since >= deadline)?;
+            *spent += since.elapsed();
+            Ok(page)
+        });
+        page.await
     }
 
     /// Computes totals, and converts them with `write` on the thread, because there may be many.
@@ -310,7 +323,7 @@ impl QueryRunner {
             Some(slot) => Arc::clone(slot),
             None => Arc::new(self.slots.take(caller, kind)?),
         };
-        Ok(QueryTask { caller, slot, jobs: self.jobs.clone() })
+        Ok(QueryTask { caller, slot, jobs: self.jobs.clone(), slice: SLICE })
     }
 }
 
@@ -387,6 +400,8 @@ struct QueryTask {
     /// The queued job shares the slot, so a caller that leaves does not free it early.
     slot: Arc<Slot>,
     jobs: mpsc::Sender<Job>,
+    /// The time after which [`Self::finish`] yields.
+    slice: Duration,
 }
 
 impl QueryTask {
@@ -425,19 +440,20 @@ impl QueryTask {
         receiver.await.unwrap_or(Err(ReportError::Panicked))
     }
 
-    /// Repeats `step` until it has a result, and yields after each [`SLICE`].
+    /// Repeats `step` until it has a result, and yields after each slice.
     async fn finish<S: Send + 'static, T: Send + 'static>(
         &self,
         mut state: S,
         step: impl Fn(&mut S) -> Reply<Option<T>> + Copy + Send + 'static,
     ) -> Reply<T> {
+        let length = self.slice;
         loop {
             let slice = self.run(move |_| {
                 let since = Instant::now();
                 loop {
                     match step(&mut state)? {
                         Some(result) => return Ok(ControlFlow::Break(result)),
-                        None if since.elapsed() >= SLICE => {
+                        None if since.elapsed() >= length => {
                             return Ok(ControlFlow::Continue(state));
                         }
                         None => {}

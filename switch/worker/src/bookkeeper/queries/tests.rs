@@ -68,6 +68,21 @@ async fn a_long_query_and_an_unread_export_yield() {
 }
 
 #[tokio::test]
+async fn a_page_yields_and_fails_if_its_day_is_deleted_meanwhile() {
+    let (dir, runner) = runner();
+    let day = dir.path().join("lines/day=2020-01-01");
+    std::fs::create_dir(&day).unwrap();
+    // The thread waits until the page's first job and the deletion are both in the queue.
+    let (resume, paused) = mpsc::channel::<()>();
+    let pause = runner.run(Querier::Operator, move |_| Ok(paused.recv().is_ok()));
+    let page = runner.page(Querier::Operator, vec![("day".into(), "2020-01-01".into())]);
+    let delete = runner.run(Querier::Operator, move |_| Ok(std::fs::remove_dir(day).is_ok()));
+    let (_, page, deleted, ()) = tokio::join!(pause, page, delete, async { drop(resume) });
+    assert!(deleted.unwrap());
+    assert!(matches!(page, Err(ReportError::Books(books::Error::Changed { .. }))));
+}
+
+#[tokio::test]
 async fn the_thread_has_low_priority_and_survives_a_panic() {
     let (_dir, runner) = runner();
     for _ in 0..=ALL_MAX {
