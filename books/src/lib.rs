@@ -53,7 +53,7 @@ pub use receipt::{Receipt, ReceiptDraft, ReceiptQuery};
 pub use record::{BookRecord, Key, Kind, Position, State};
 pub use seal::{ChainPosition, Verified};
 pub use tags::Tags;
-pub use totals::{Group, Totals, TotalsScan};
+pub use totals::{Group, Totals, TotalsCache, TotalsScan};
 pub use view::{LiveState, Scan, View};
 pub use zone::Zone;
 

@@ -46,7 +46,7 @@ impl Provider {
 
 /// The provider of each configured channel. The default is for books without a configuration, and
 /// names nothing.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Providers(Option<Arc<BTreeMap<u16, Provider>>>);
 
 impl FromIterator<(u16, Provider)> for Providers {

@@ -1,5 +1,6 @@
 //! Test fixtures: records, and sites that hold them.
 
+mod cache;
 mod encoding;
 mod exports;
 mod files;

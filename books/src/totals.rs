@@ -1,4 +1,8 @@
-//! Totals by day, currency and an optional third field. They are computed by a scan, never stored.
+//! Totals by day, currency and an optional third field. They are never stored on disk.
+
+mod cache;
+
+pub use cache::TotalsCache;
 
 use crate::calendar::offset_text;
 use crate::chunk::Row;
@@ -7,6 +11,7 @@ use crate::search::Rows;
 use crate::{
     Day, Error, GROUPS_MAX, GroupBy, Kind, Providers, Scan, State, TotalsQuery, View, Zone, tags,
 };
+use cache::Cursor;
 use protocol::code::Method;
 use protocol::money::Currency;
 use serde::{Deserialize, Serialize};
@@ -85,6 +90,8 @@ fn is_zero(sum: &i128) -> bool {
 pub struct TotalsScan {
     scan: Scan,
     sums: Sums,
+    cursor: Option<Cursor>,
+    runs_read: usize,
     /// Whether the result or an error has been returned.
     ended: bool,
 }
@@ -92,15 +99,13 @@ pub struct TotalsScan {
 impl View {
     /// Starts a totals query. This reads nothing yet.
     pub fn totals(&self, query: &TotalsQuery) -> TotalsScan {
-        let sums = Sums {
-            by: query.by.clone(),
-            zone: query.zone.clone(),
-            providers: self.live.providers.clone(),
-            groups: Vec::new(),
-            indexes: HashMap::new(),
-            last: 0,
-        };
-        TotalsScan { scan: self.scan(&query.filter), sums, ended: false }
+        let (scan, sums) = (self.scan(&query.filter), Sums::new(query, &self.live.providers));
+        TotalsScan { scan, sums, cursor: None, runs_read: 0, ended: false }
+    }
+
+    /// As [`Self::totals`], but reuses the sums of equal queries, and keeps its own.
+    pub fn cached_totals(&self, query: &TotalsQuery, cache: &TotalsCache) -> TotalsScan {
+        TotalsScan { cursor: Some(cache.cursor(query, &self.live.providers)), ..self.totals(query) }
     }
 }
 
@@ -111,14 +116,30 @@ impl TotalsScan {
     /// If called after the result or an error, because the sums would be incomplete.
     pub fn step(&mut self) -> Result<Option<Totals>, Error> {
         assert!(!self.ended, "the totals have ended");
-        let step = self
-            .scan
-            .step(|search, run| run.read(|rows| self.sums.add_rows(&rows, &search.select(&rows)?)));
+        let step = self.scan.step(|search, run| {
+            let sums = match &mut self.cursor {
+                Some(cursor) => cursor.sums_for(run, &mut self.sums)?,
+                None => Some(&mut self.sums),
+            };
+            let Some(sums) = sums else { return Ok(()) };
+            self.runs_read += 1;
+            run.read(|rows| sums.add_rows(&rows, &search.select(&rows)?))?;
+            sums.tags_missing |= std::mem::take(&mut search.tags_missing);
+            Ok(())
+        });
         self.ended = !matches!(step, Some(Ok(())));
-        match step {
-            Some(step) => step.map(|()| None),
-            None => Ok(Some(self.take_result())),
+        if let Some(step) = step {
+            return step.map(|()| None);
         }
+        if let Some(cursor) = &mut self.cursor {
+            cursor.end_source(&mut self.sums)?;
+        }
+        Ok(Some(self.take_result()))
+    }
+
+    /// How many row groups and chunks have been read, because no cache had their sums.
+    pub fn runs_read(&self) -> usize {
+        self.runs_read
     }
 
     /// Runs the query to completion.
@@ -131,7 +152,7 @@ impl TotalsScan {
     }
 
     fn take_result(&mut self) -> Totals {
-        let mut groups = std::mem::take(&mut self.sums.groups);
+        let mut groups = std::mem::take(&mut self.sums.groups.list);
         let by_channel = self.sums.by == Some(GroupBy::Channel);
         for group in groups.iter_mut().filter(|_| by_channel) {
             let channel = group.group.as_ref().and_then(|id| id.parse().ok());
@@ -158,7 +179,7 @@ impl TotalsScan {
             time_zone: zone.name().map(String::from),
             by: self.sums.by.clone(),
             as_of: self.scan.view.live.as_of,
-            tags_missing: self.scan.tags_missing() || groups.iter().any(|it| it.tags_unknown),
+            tags_missing: self.sums.tags_missing || groups.iter().any(|it| it.tags_unknown),
             groups,
         }
     }
@@ -168,11 +189,18 @@ struct Sums {
     by: Option<GroupBy>,
     zone: Zone,
     providers: Providers,
-    groups: Vec<Group>,
-    /// Indexes into `groups`: by day, currency and `tags_unknown`, then by `group`.
-    indexes: HashMap<(Day, Currency, bool), GroupIndexes>,
+    groups: Groups,
     /// The index of the previous record's group. Adjacent records mostly share a group.
     last: usize,
+    /// Whether a filter on tags has met a record whose tags are unknown.
+    tags_missing: bool,
+}
+
+#[derive(Default)]
+struct Groups {
+    list: Vec<Group>,
+    /// Indexes into `list`: by day, currency and `tags_unknown`, then by `group`.
+    by_key: HashMap<(Day, Currency, bool), GroupIndexes>,
 }
 
 #[derive(Default)]
@@ -213,6 +241,30 @@ impl<'a> Entry<'a> {
 }
 
 impl Sums {
+    fn new(query: &TotalsQuery, providers: &Providers) -> Self {
+        Self {
+            by: query.by.clone(),
+            zone: query.zone.clone(),
+            providers: providers.clone(),
+            groups: Groups::default(),
+            last: 0,
+            tags_missing: false,
+        }
+    }
+
+    /// Adds the sums of other records.
+    fn merge(&mut self, groups: &[Group], tags_missing: bool) -> Result<(), Error> {
+        self.tags_missing |= tags_missing;
+        for other in groups {
+            let currency: Currency =
+                Cell::Text(other.currency.as_bytes()).value().expect("it was a currency");
+            let name = other.group.as_deref();
+            let index = self.groups.index_of(other.day, currency, name, other.tags_unknown)?;
+            self.groups.list[index].merge(other);
+        }
+        Ok(())
+    }
+
     fn add_rows(&mut self, rows: &Rows<'_>, selected: &[usize]) -> Result<(), Error> {
         let column = self.by.as_ref().map(|by| match by {
             GroupBy::Mch => Column::MchId,
@@ -296,26 +348,40 @@ impl Sums {
             (_, text) => (text.text().map(Cow::Borrowed), false),
         };
         let name = name.as_deref();
-        let same = self.groups.get(self.last).is_some_and(|last| {
+        let same = self.groups.list.get(self.last).is_some_and(|last| {
             (last.day, last.tags_unknown, last.group.as_deref()) == (day, tags_unknown, name)
                 && last.currency.as_bytes() == entry.currency.bytes()
         });
         if !same {
-            let indexes = self.indexes.entry((day, entry.currency, tags_unknown)).or_default();
-            let known = name.map_or(indexes.unnamed, |name| indexes.named.get(name).copied());
-            self.last = known.unwrap_or(self.groups.len());
-            if known.is_none() {
-                if self.groups.len() == GROUPS_MAX {
-                    return Err(Error::TooManyGroups);
-                }
-                match name {
-                    Some(name) => indexes.named.extend([(name.into(), self.last)]),
-                    None => indexes.unnamed = Some(self.last),
-                }
-                self.groups.push(Group::empty(day, entry.currency, name, tags_unknown));
-            }
+            self.last = self.groups.index_of(day, entry.currency, name, tags_unknown)?;
         }
-        Ok(&mut self.groups[self.last])
+        Ok(&mut self.groups.list[self.last])
+    }
+}
+
+impl Groups {
+    /// Finds a group, or adds an empty one.
+    fn index_of(
+        &mut self,
+        day: Day,
+        currency: Currency,
+        name: Option<&str>,
+        tags_unknown: bool,
+    ) -> Result<usize, Error> {
+        let indexes = self.by_key.entry((day, currency, tags_unknown)).or_default();
+        if let Some(known) = name.map_or(indexes.unnamed, |name| indexes.named.get(name).copied()) {
+            return Ok(known);
+        }
+        let index = self.list.len();
+        if index == GROUPS_MAX {
+            return Err(Error::TooManyGroups);
+        }
+        match name {
+            Some(name) => indexes.named.extend([(name.into(), index)]),
+            None => indexes.unnamed = Some(index),
+        }
+        self.list.push(Group::empty(day, currency, name, tags_unknown));
+        Ok(index)
     }
 }
 
@@ -337,5 +403,17 @@ impl Group {
             returned: 0,
             shared: 0,
         }
+    }
+
+    fn merge(&mut self, other: &Self) {
+        self.paid_count += other.paid_count;
+        self.failed_count += other.failed_count;
+        self.closed_count += other.closed_count;
+        self.refund_count += other.refund_count;
+        self.paid += other.paid;
+        self.refunded += other.refunded;
+        self.net += other.net;
+        self.returned += other.returned;
+        self.shared += other.shared;
     }
 }

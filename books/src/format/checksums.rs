@@ -65,6 +65,8 @@ impl FileData {
 pub(super) struct Checksums {
     body_len: usize,
     blocks: Box<[u32]>,
+    /// The single CRC, which depends on the whole content.
+    sum: u32,
 }
 
 impl Checksums {
@@ -105,7 +107,7 @@ impl Checksums {
             return Err(wrong());
         }
         let blocks = table.as_chunks::<4>().0.iter().map(|sum| u32_at(sum, 0)).collect();
-        Ok((Self { body_len, blocks }, footer))
+        Ok((Self { body_len, blocks, sum }, footer))
     }
 
     /// Reads a range of the body, and verifies its checksums.
@@ -128,6 +130,12 @@ impl Checksums {
                 start + block * BLOCK
             ))),
         }
+    }
+
+    /// Whether the file still has the single CRC that it had when these checksums were read.
+    pub(super) fn is_current(&self, data: &FileData) -> Result<bool, Error> {
+        let at = self.body_len + self.blocks.len() * 4 + 8;
+        Ok(u32_at(&data.read(at..at + 4)?, 0) == self.sum)
     }
 
     pub(super) fn check_all(&self, data: &FileData) -> Result<(), Error> {

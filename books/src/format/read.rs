@@ -195,6 +195,11 @@ impl RowGroup<'_> {
         (0..rows.len()).map(|index| record(index).ok_or_else(|| self.invalid())).collect()
     }
 
+    /// Whether the file still has the checksum of the content that its index describes.
+    pub(crate) fn is_file_unchanged(&self) -> Result<bool, Error> {
+        self.sums.is_current(self.data)
+    }
+
     /// Returns the error for a value that is invalid in its column.
     pub(crate) fn invalid(&self) -> Error {
         self.data.damaged("a record has an invalid value")

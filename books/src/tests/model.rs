@@ -279,10 +279,16 @@ proptest! {
     ) {
         let mut site = site(&records, layout);
         site.live.providers = [(2, Provider::new("alipay", ["", ""]))].into_iter().collect();
+        let cache = TotalsCache::default();
         for (parameters, (offset, offset_min), by) in queries {
             let more = [("utc_offset", offset), ("by", by)].into_iter().filter(|(_, it)| !it.is_empty());
             let pairs = parameters.iter().map(|(name, value)| (&**name, &**value)).chain(more);
-            let totals = site.view().totals(&TotalsQuery::parse(pairs, TODAY).unwrap()).finish().unwrap();
+            let query = TotalsQuery::parse(pairs, TODAY).unwrap();
+            let totals = site.view().totals(&query).finish().unwrap();
+            // The first pass fills the cache, and the second uses it.
+            for _ in 0..2 {
+                prop_assert_eq!(&site.view().cached_totals(&query, &cache).finish().unwrap(), &totals);
+            }
 
             let passed: Vec<_> = records.iter().filter(|record| model_matches(record, &parameters)).collect();
             let mut expected = naive_totals(&passed, offset_min, by);

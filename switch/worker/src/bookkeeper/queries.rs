@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use books::{
     Day, Defaults, ExportQuery, Filter, Format, Kind, ListQuery, Page, QueryError, ReceiptQuery,
-    StateFilter, Totals, TotalsQuery,
+    StateFilter, Totals, TotalsCache, TotalsQuery,
 };
 use protocol::id::{MchId, OutTradeNo};
 use tokio::sync::oneshot;
@@ -88,6 +88,8 @@ pub struct QueryRunner {
     slots: Slots,
     /// The slot in which all queries run, if this handle is from [`Self::reserve`].
     reserved: Option<Arc<Slot>>,
+    /// A reserved handle has none: its many queries for one merchant would evict the operators'.
+    cache: Option<TotalsCache>,
 }
 
 /// The result of a request for a receipt.
@@ -112,7 +114,12 @@ impl QueryRunner {
         super::spawn("books-answers", super::QUERY_NICE, move || {
             queue.iter().for_each(|job| job(&view))
         })?;
-        Ok(Self { jobs, slots: Slots::default(), reserved: None })
+        Ok(Self {
+            jobs,
+            slots: Slots::default(),
+            reserved: None,
+            cache: Some(TotalsCache::default()),
+        })
     }
 
     /// Returns a handle whose queries all run in one slot of `caller`, which it holds until it is
@@ -123,7 +130,12 @@ impl QueryRunner {
     pub async fn reserve(&self, caller: Querier) -> Reply<Self> {
         let task = self.admit(caller, SlotKind::Short)?;
         task.begin(|_| Ok(())).await?;
-        Ok(Self { jobs: task.jobs, slots: self.slots.clone(), reserved: Some(task.slot) })
+        Ok(Self {
+            jobs: task.jobs,
+            slots: self.slots.clone(),
+            reserved: Some(task.slot),
+            cache: None,
+        })
     }
 
     /// Runs short `work` on the thread.
@@ -170,10 +182,12 @@ impl QueryRunner {
         write: fn(&Totals) -> T,
     ) -> Reply<T> {
         let task = self.admit(caller, SlotKind::Short)?;
+        let cache = self.cache.clone();
         let sums = task.begin(move |view| {
             let (parameters, defaults) = scoped(view, caller, parameters)?;
             let query = TotalsQuery::parse(parameters, defaults)?;
-            Ok(read(view, caller, &query.filter)?.totals(&query))
+            let books = read(view, caller, &query.filter)?;
+            Ok(cache.map_or_else(|| books.totals(&query), |it| books.cached_totals(&query, &it)))
         });
         let sums = sums.await?;
         task.finish(sums, move |sums| Ok(sums.step()?.as_ref().map(write))).await
@@ -430,7 +444,7 @@ impl QueryTask {
             if sender.is_closed() {
                 return;
             }
-            // Catching a panic is safe, because a job mutates no shared state.
+            // Catching a panic is safe, because jobs share only caches of complete entries.
             let done = catch_unwind(AssertUnwindSafe(|| work(view)));
             drop(slot);
             drop(sender.send(done.unwrap_or(Err(ReportError::Panicked))));
