@@ -8,7 +8,7 @@ use books::{BookRecord, Day, Page};
 use std::time::{Duration, Instant};
 
 const PAGE_SIZE: usize = 200;
-/// How long another site may take for a page. It ends its search after 200 ms.
+/// How long another site may take for a page. It ends its search within about a second.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a search in the books has found.
