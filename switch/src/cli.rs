@@ -14,6 +14,7 @@ mod help;
 mod history;
 mod init;
 mod log;
+mod progress_line;
 mod receipt;
 mod reconcile;
 mod recover;

@@ -23,5 +23,5 @@ pub use switch_engine as engine;
 pub use switch_http as http;
 pub use switch_worker::{backup, bookkeeper, worker};
 
-use switch_base::{merchants, open_files, queues};
+use switch_base::{merchants, open_files, progress, queues};
 use switch_replica as replica;

@@ -68,6 +68,7 @@ mod paths;
 mod payments;
 mod portal;
 mod portal_refunds;
+mod progress;
 mod proposals;
 mod proxy;
 mod python;

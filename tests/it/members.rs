@@ -26,6 +26,7 @@ fn channel_is_up(deployment: &Deployment, site: u8) -> bool {
 fn member(deployment: &Deployment, verb: &str, site: u8) {
     let output = done(&deployment.admin(&["member", verb, &site.to_string()]));
     assert!(output.contains("all 12 shards"), "{output}");
+    assert_eq!(output.lines().filter(|it| it.starts_with("shard ")).count(), 12, "{output}");
 }
 
 /// Sends these payments through site 1. Returns whether each response was a replay.

@@ -72,6 +72,7 @@ impl Deployment {
         let line = format!("'{}' {line}", inner.get_program().display());
         let mut script = Command::new("script");
         script.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        script.env("TERM", "xterm");
         run(script.args(["-qec", &line, "/dev/null"]).current_dir(self.file("")), typed)
     }
 

@@ -14,6 +14,7 @@ pub mod merchants;
 pub mod messages;
 pub mod metrics;
 pub mod open_files;
+pub mod progress;
 pub mod qr;
 #[allow(missing_docs)] // Reason: public only for the crates of this workspace.
 pub mod queues;

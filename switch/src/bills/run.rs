@@ -10,6 +10,7 @@ use super::{
 };
 use crate::admin::api::{AcceptedDay, ExactSums, GapCause};
 use crate::channel::bill::{Layout, Totals, UTC_OFFSET_MIN, csv};
+use crate::progress::{self, Unit};
 use books::Day;
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
@@ -482,6 +483,7 @@ impl Reconciler {
                 "the books are complete only up to {reach}: see `payswitch admin status`"
             )));
         }
+        progress::begin("comparing with the books", Unit::Items("records"));
         comparison
             .run(ledger, as_of, is_over, &mut self.store())
             .map_err(ReconcileError::NotReady)?;

@@ -12,10 +12,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 
+use super::progress_line::ProgressLine;
 use super::restore::{self, Source, VerifyArgs, timestamp};
 use super::{Exit, Failure, print, print_err};
 use crate::backup::{self, CreatedBackup, Error};
 use crate::config::Config;
+use crate::progress::Unit;
 use crate::secret::User;
 use crate::serve::backup::{loss_path, stamp_path};
 use offsite::PruneArgs;
@@ -140,7 +142,8 @@ fn create(
     start_alarm_clock(config, &stamp);
     let site = RunningSite::new(config)?;
     let CreatedBackup { number, time_ms, added_bytes, total_bytes, prune_error: not_pruned } =
-        as_site_user(config, dir, || backup::create(config, &site, dir))??;
+        ProgressLine::show("preparing the backup", Unit::Bytes)
+            .during(|| as_site_user(config, dir, || backup::create(config, &site, dir)))??;
     if let Some(error) = not_pruned {
         print_err(format_args!("warning: old files were not deleted: {error}"));
     }

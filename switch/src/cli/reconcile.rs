@@ -5,6 +5,7 @@ mod lost;
 mod remote;
 mod show;
 
+use super::progress_line::ProgressLine;
 use super::{Exit, Failure, print, print_err};
 use crate::admin::client::WARNING;
 use crate::admin::finance::bills::acceptances::parse_note;
@@ -15,6 +16,7 @@ use crate::channel::bill::{Layout, UTC_OFFSET_MIN, csv};
 use crate::channel::stored;
 use crate::clock;
 use crate::config::Config;
+use crate::progress::Unit;
 use books::Day;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -238,7 +240,8 @@ impl Job<'_> {
             }
             return self.day_of_sellers(out, sellers, day);
         }
-        let report = reconciler.compare(day, self.args.bill.as_deref(), &mut *ledger)?;
+        let report = show_progress(reconciler.scope(), day)
+            .during(|| reconciler.compare(day, self.args.bill.as_deref(), &mut *ledger))?;
         if let Some(path) = &self.args.lost {
             lost::List::open(path)?.add(reconciler.scope(), &report)?;
         }
@@ -341,7 +344,8 @@ impl Job<'_> {
                     }
                     continue;
                 }
-                let exit = match reconciler.compare_stored(day, &mut **ledger) {
+                let line = show_progress(reconciler.scope(), day);
+                let exit = match line.during(|| reconciler.compare_stored(day, &mut **ledger)) {
                     Ok(report) => self.show(out, &reconciler, report)?,
                     Err(error) => Some(report_day_error(reconciler.scope(), day, error.into())),
                 };
@@ -410,6 +414,12 @@ impl Job<'_> {
         }
         Ok(Some(if differs { Exit::Failed } else { Exit::Environment }))
     }
+}
+
+fn show_progress(scope: &Scope, day: Day) -> ProgressLine {
+    let line = ProgressLine::show("reading the bill", Unit::Items("rows"));
+    line.set_detail(show::title(scope, day));
+    line
 }
 
 /// An account with its sort key. Service providers go first, because they add days to sellers.

@@ -12,6 +12,7 @@ use clap::Args;
 
 use super::backup::RemoteArgs;
 use super::duration::duration_ms;
+use super::progress_line::ProgressLine;
 use super::recover::{NewIds, confirm};
 use super::{Exit, Failure, init, print, print_err};
 use crate::backup::{Backup, Destination, Error, Selection, require_empty};
@@ -19,6 +20,7 @@ use crate::clock;
 use crate::config::{Config, HISTORY};
 use crate::init::RestoredFiles;
 use crate::inspect::offline;
+use crate::progress::{self, Unit};
 use crate::secret::{RestoreKeys, User};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -183,7 +185,9 @@ fn rebuild(backup: &Backup, config: &Config) -> Result<(u64, NewIds), Failure> {
                     correct the clock";
         return Err(Failure::new(Exit::Environment, text));
     }
+    let _line = ProgressLine::show("loading the books", Unit::Bytes);
     let restored = backup.load(config)?;
+    progress::begin("writing and checking the checkpoints", Unit::None);
     let payments = restored.engines().map(|engine| engine.stats().orders).sum();
     let ids = NewIds::for_new_cluster(now_us, backup.time_ms(), config, restored.engines())?;
     restored.finish(config, |shard| ids.blocks(shard))?;
@@ -201,7 +205,9 @@ fn verify_books(dir: &Path) -> Result<(), books::Error> {
         return Ok(());
     }
     let books = books::Books::open(dir)?;
-    for problem in books.verify(&books.keys()?)?.problems {
+    let keys = books.keys()?;
+    let line = ProgressLine::show("verifying the books", Unit::None);
+    for problem in line.during(|| books.verify(&keys))?.problems {
         // A file is written before its seal, and the backup may fall between the two.
         let books::Error::Unsealed { file } = problem else { return Err(problem) };
         let name = file.strip_prefix(dir).unwrap_or(&file).display();

@@ -7,7 +7,7 @@ pub mod backup;
 pub mod bookkeeper;
 pub mod worker;
 
-use switch_base::{clock, config, hex, messages, metrics, queues, risk, secret};
+use switch_base::{clock, config, hex, messages, metrics, progress, queues, risk, secret};
 use switch_engine as engine;
 use switch_replica as replica;
 #[cfg(test)]

@@ -30,6 +30,7 @@ use crate::admin::api::ExactSums;
 use crate::channel::bill::{Entry, Kind, Layout, Totals, currency_of, printable};
 use crate::config::fees::FeeSection;
 use crate::engine::Namespace;
+use crate::progress;
 use books::{BookRecord, Day, Filter, StateFilter, Zone};
 use bridge::Bridge;
 use fees::Fees;
@@ -304,6 +305,7 @@ impl Comparison {
 
     /// Adds an entry of the bill.
     pub fn add(&mut self, entry: &Entry<'_>) {
+        progress::add(1);
         self.last_second = self.last_second.max(entry.second);
         if self.scope.csv.as_ref().is_some_and(|it| !it.checks_all_rows) {
             self.has_unchecked_rows |=
@@ -411,6 +413,7 @@ impl Comparison {
     ) -> Result<(), String> {
         for filter in self.scope.filters(filter) {
             ledger.records(&filter, &mut |record| {
+                progress::add(1);
                 let Some(booked) = self.sides.convert_record(&self.scope, record) else { return };
                 if only.is_none_or(|only| only.contains(&booked.payment)) {
                     self.sides.add_record(booked, record);

@@ -12,6 +12,8 @@ use super::print;
 use super::{Exit, Failure, Screen};
 use crate::admin::api::{Done, MemberProgress, MemberRequest, MemberStep, Status};
 use crate::admin::client::{Client, ClientError};
+use crate::cli::progress_line::ProgressLine;
+use crate::progress::{self, Unit};
 
 /// How long the command waits without progress before it gives up.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,6 +32,7 @@ pub(super) fn change<W: Write>(
         status.shards.iter().map(|shard| (shard.shard, "not started".to_owned())).collect();
     let all = open.len();
     let mut progress_at = Instant::now();
+    let line = ProgressLine::show("changing members", Unit::Items("shards done"));
     while !open.is_empty() {
         for shard in open.keys().copied().collect::<Vec<_>>() {
             // Shard 0 holds the channel drains. A site that led without it would ignore them.
@@ -42,8 +45,10 @@ pub(super) fn change<W: Write>(
                 continue;
             }
             progress_at = Instant::now();
-            print_progress(screen, &progress)?;
+            line.set_detail(format!("shard {shard}: {}", progress.text));
             if progress.done {
+                progress::add(1);
+                line.suspend(|| print_progress(screen, &progress))?;
                 open.remove(&shard);
             } else {
                 open.insert(shard, progress.text);
@@ -56,6 +61,7 @@ pub(super) fn change<W: Write>(
             std::thread::sleep(POLL);
         }
     }
+    drop(line);
     let what = if member { "a member of" } else { "removed from" };
     screen.done(&Done { done: format!("site {site} is {what} all {all} shards") })
 }

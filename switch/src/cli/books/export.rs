@@ -2,7 +2,9 @@
 
 use super::filter::{FilterArgs, Pairs};
 use super::source::Source;
+use crate::cli::progress_line::ProgressLine;
 use crate::cli::{Exit, Failure, check_write};
+use crate::progress::{self, Unit};
 use clap::Args;
 use std::fs::{self, File};
 use std::io::{self, IsTerminal, Write};
@@ -47,6 +49,10 @@ pub(super) fn run(
     pairs.extend(format.map(|format| ("format".into(), format)));
     pairs.extend(args.excel.then(|| ("excel".into(), "true".into())));
     pairs.extend(args.lang.map(|lang| ("lang".into(), lang)));
+    // A device may be the terminal itself.
+    let is_device = |path: &Path| fs::metadata(path).is_ok_and(|it| !it.is_file());
+    let is_shown = !args.out.as_deref().is_some_and(is_device);
+    let _line = is_shown.then(|| ProgressLine::show("exporting", Unit::Bytes));
     match args.out {
         Some(path) => to_file(&path, |to| copy(source, &pairs, to)),
         // An export has merchants' text unescaped, which may contain terminal control characters.
@@ -92,6 +98,7 @@ struct Sink<'a> {
 
 impl Write for Sink<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        progress::add(bytes.len());
         let written = self.to.write_all(bytes).map_err(|error| self.error.insert(error).kind());
         written.map(|()| bytes.len()).map_err(Into::into)
     }

@@ -1,6 +1,6 @@
 //! `reconcile --lost`: lists what a restore has lost, from one bill or from all that it needs.
 
-use super::{Job, most_urgent, now_ms, report_day_error};
+use super::{Job, most_urgent, now_ms, report_day_error, show_progress};
 use crate::admin::api::RestorePlan;
 use crate::admin::client::Client;
 use crate::bills::compare::{Ledger, LostFile, Scope};
@@ -86,6 +86,7 @@ impl Job<'_> {
         if account.is_partner() {
             return list.add_partner(&account.scope, day);
         }
+        let _line = show_progress(&account.scope, day);
         let report = Reconciler::open(self.folder, account.clone(), now_ms())?
             .compare_stored(day, ledger)?;
         if report.period.is_empty() {

@@ -7,8 +7,10 @@ use crate::admin::api::{
 };
 use crate::admin::client::{Client, ClientError};
 use crate::bills::Accounts;
+use crate::cli::progress_line::ProgressLine;
 use crate::cli::{Exit, Failure, check_write, print};
 use crate::config::{AdminView, Config};
+use crate::progress::Unit;
 use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
@@ -64,6 +66,7 @@ fn reconcile(client: &Client, id: &BillId) -> Result<(), Failure> {
     let request = ReconcileRequest { bills: vec![id.clone()] };
     let mut run: ReconcileRun = client.post("/v1/bills/reconcile", &request).map_err(failure)?;
     let started_ms = run.started_ms;
+    let _line = ProgressLine::show("waiting for the site to reconcile", Unit::None);
     while run.finished < run.total {
         std::thread::sleep(POLL);
         run = client.get(&format!("/v1/bills/progress?site={}", id.site)).map_err(failure)?;

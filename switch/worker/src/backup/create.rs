@@ -16,6 +16,7 @@ use super::rows::RowQuery;
 use super::{Error, blocks, book_files, rows};
 use crate::config::Config;
 use crate::engine::Engine;
+use crate::progress::{self, Unit};
 use crate::worker::{WorkerSettings, newest_checkpoint};
 
 /// The most attempts to reach the site's position. Retries are faster, as they keep the copied
@@ -90,10 +91,12 @@ pub fn create(config: &Config, site: &dyn Site, dir: &Path) -> Result<CreatedBac
     job.repository.begin(manifest.number + 1);
     job.repository.allow_reuse(&std::mem::take(&mut manifest.pages));
     manifest.channels = config.channels.iter().map(|channel| channel.name.clone()).collect();
+    progress::begin("copying the books", Unit::Bytes);
     manifest.books = match &config.books {
         Some(books) => book_files::copy(&job.repository, &books.dir, &manifest.books)?,
         None => Default::default(),
     };
+    progress::begin("copying the payments", Unit::Bytes);
     job.copy_shards(&mut manifest)?;
     manifest.number += 1;
     job.repository.commit(&manifest)?;

@@ -20,6 +20,7 @@ use rustix::fs::{Advice, fadvise};
 
 use super::manifest::{Manifest, Object, Sha};
 use super::{Error, file_names, index, remove_file, sync, write_file};
+use crate::progress;
 
 pub(super) const MANIFESTS_KEPT: usize = if cfg!(test) { 3 } else { 48 };
 /// How many of the newest manifests also keep their tails.
@@ -188,6 +189,7 @@ impl Repository {
 impl Store for Repository {
     /// Stores content durably, and reads it back.
     fn put(&self, content: &[u8]) -> Result<Object, Error> {
+        progress::add(content.len());
         if let Some(object) = self.reusable.borrow().get(&Sha::of(content)) {
             return Ok(*object);
         }
@@ -208,7 +210,7 @@ impl Store for Repository {
     }
 
     fn get(&self, object: &Object) -> Result<Vec<u8>, Error> {
-        let content = decompress(&self.compressed(object)?);
+        let content = decompress(&self.compressed(object)?).inspect(|it| progress::add(it.len()));
         content.ok_or_else(|| self.damaged(object, "cannot be decompressed"))
     }
 

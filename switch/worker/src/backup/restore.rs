@@ -18,6 +18,7 @@ use super::tail::{Tail, TailChain};
 use super::{Error, book_files, crash_point, rows};
 use crate::config::{Config, HISTORY};
 use crate::engine::{ApplyError, Engine, EngineConfig, Now, Outputs, Restore};
+use crate::progress::{self, Unit};
 use crate::replica::{Base, Members};
 use crate::worker::{store_final, write_checkpoint};
 
@@ -147,6 +148,7 @@ impl Backup {
         if let Some(books) = &config.books {
             book_files::load(&self.repository, &self.manifest.books, &books.dir)?;
         }
+        progress::begin("loading the payments", Unit::Bytes);
         let opening = HistoryLoader::start(&config.data_dir.join(HISTORY))
             .with_filter_mib(config.history.filter_mib);
         let disk = opening.finish(config.cluster, config.history.generation_keys);

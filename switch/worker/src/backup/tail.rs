@@ -79,7 +79,8 @@ impl Store for Tail {
     }
 
     fn get(&self, object: &Object) -> Result<Vec<u8>, Error> {
-        let content = decompress(&self.compressed(object)?);
+        let content =
+            decompress(&self.compressed(object)?).inspect(|it| crate::progress::add(it.len()));
         content.ok_or_else(|| Error::damaged(&self.path, "cannot be decompressed"))
     }
 
