@@ -59,21 +59,27 @@ pub fn copy_known_columns(
     currency: Currency,
     out: &mut dyn Write,
 ) -> Result<(), InvalidBill> {
-    let mut line = 1;
-    let mut write = |number: u32, cells: Vec<Cow<'_, [u8]>>| {
-        let mut text = vec![b'\n'; number.saturating_sub(line) as usize];
-        text.extend(cells.join(&b','));
+    let (mut line, mut text) = (1, Vec::new());
+    let mut write = |number: u32, cells: &mut dyn Iterator<Item = Cow<'_, [u8]>>| {
+        text.clear();
+        text.resize(number.saturating_sub(line) as usize, b'\n');
+        for cell in cells {
+            text.extend_from_slice(&cell);
+            text.push(b',');
+        }
+        text.pop();
         text.push(b'\n');
         line = number.saturating_add(1);
         out.write_all(&text).map_err(|error| format!("cannot store it: {error}"))
     };
     with_lines(file, |lines| {
         let columns = Columns::find(lines, currency)?;
-        let names = columns.all().map(|it| it.name.as_bytes().into());
-        write(lines.number(), names.collect()).map_err(InvalidBill::of_file)?;
+        let known = Vec::from_iter(columns.all());
+        let mut names = known.iter().map(|it| Cow::Borrowed(it.name.as_bytes()));
+        write(lines.number(), &mut names).map_err(InvalidBill::of_file)?;
         columns.each_row(lines, |row| {
             columns.kind(row)?;
-            write(row.number, columns.all().map(|it| stored_cell(row, it)).collect())
+            write(row.number, &mut known.iter().map(|it| stored_cell(row, *it)))
         })
     })
 }

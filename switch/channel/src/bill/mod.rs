@@ -88,6 +88,7 @@ impl Layout {
     ) -> Result<Totals, InvalidBill> {
         let mut tally = Tally { totals: Totals::default(), each };
         (self.read)(file, expected, &mut tally)?;
+        tally.totals.fees = rounded_fen(tally.totals.fee_parts) as i64;
         Ok(tally.totals)
     }
 
@@ -246,7 +247,6 @@ impl Tally<'_> {
             }
         }
         totals.fee_parts += i128::from(entry.fee.parts);
-        totals.fees = value::rounded_fen(totals.fee_parts) as i64;
         (self.each)(entry);
         Ok(())
     }

@@ -146,12 +146,12 @@ impl Header {
 /// Splits WeChat Pay's format: a back-tick begins each cell, and other separators are text.
 fn split_ticked(line: &[u8], separator: u8, cells: &mut Vec<Range<usize>>) {
     let mut start = 0;
-    for (at, byte) in line.iter().enumerate() {
-        if *byte == separator && matches!(line[at + 1..], [b'`', ..] | [b'"', b'`', ..]) {
+    each_position(line, separator, |at| {
+        if matches!(line[at + 1..], [b'`', ..] | [b'"', b'`', ..]) {
             cells.push(start..at);
             start = at + 1;
         }
-    }
+    });
     // A spreadsheet adds empty cells, quoted or not.
     let filled = line.iter().rposition(|it| ![separator, b'"'].contains(it)).map_or(0, |it| it + 1);
     cells.push(start..filled);
@@ -159,6 +159,10 @@ fn split_ticked(line: &[u8], separator: u8, cells: &mut Vec<Range<usize>>) {
 
 /// Splits according to RFC 4180. Returns `false` if the line ends inside quotes.
 fn split_quoted(line: &[u8], separator: u8, cells: &mut Vec<Range<usize>>) -> bool {
+    if !line.contains(&b'"') {
+        split_plain(line, separator, cells);
+        return true;
+    }
     cells.clear();
     let (mut start, mut is_quoted) = (0, false);
     for (at, byte) in line.iter().enumerate() {
@@ -175,10 +179,29 @@ fn split_quoted(line: &[u8], separator: u8, cells: &mut Vec<Range<usize>>) -> bo
 
 fn split_plain(line: &[u8], separator: u8, cells: &mut Vec<Range<usize>>) {
     cells.clear();
-    for cell in line.split(|byte| *byte == separator) {
-        let start = cells.last().map_or(0, |last| last.end + 1);
-        cells.push(start..start + cell.len());
+    let mut start = 0;
+    each_position(line, separator, |at| {
+        cells.push(start..at);
+        start = at + 1;
+    });
+    cells.push(start..line.len());
+}
+
+/// Calls `each` with every index of `byte`, ascending. It compares eight bytes at a time, because
+/// cells are too short for a new search after each.
+fn each_position(line: &[u8], byte: u8, mut each: impl FnMut(usize)) {
+    const LOW_BITS: u64 = u64::from_le_bytes([0x7f; 8]);
+    let (words, rest) = line.as_chunks::<8>();
+    for (index, word) in words.iter().enumerate() {
+        let difference = u64::from_le_bytes(*word) ^ u64::from_le_bytes([byte; 8]);
+        // This sets the top bit of each byte that is zero, and no other.
+        let mut found = !(((difference & LOW_BITS) + LOW_BITS) | difference | LOW_BITS);
+        while found != 0 {
+            each(8 * index + found.trailing_zeros() as usize / 8);
+            found &= found - 1;
+        }
     }
+    (line.len() - rest.len()..line.len()).filter(|at| line[*at] == byte).for_each(each);
 }
 
 /// Strips blanks and text markers. A trailing back-tick stays: it may be half a GBK character.
@@ -270,5 +293,24 @@ impl<'a> Row<'a> {
     /// Parses a time on the bill's day into seconds since midnight.
     pub(crate) fn second(&self, column: Column, day: &BillDay) -> Result<u32, String> {
         day.second(self.cell(column)).map_err(|why| self.error(column, why))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use proptest::sample::select;
+
+    proptest! {
+        #[test]
+        fn cells_are_those_of_a_plain_split(
+            line in prop::collection::vec(select(&b",,-+a\0\xac\xff"[..]), 0..40),
+        ) {
+            let mut cells = Vec::new();
+            split_plain(&line, b',', &mut cells);
+            let cells = Vec::from_iter(cells.into_iter().map(|it| &line[it]));
+            prop_assert_eq!(cells, Vec::from_iter(line.split(|it| *it == b',')));
+        }
     }
 }

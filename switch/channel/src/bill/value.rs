@@ -22,8 +22,8 @@ pub(crate) fn parts(text: &[u8], is_comma_decimal: bool) -> Option<i64> {
     if yuan.is_empty() || decimals.len() > 5 || is_ambiguous {
         return None;
     }
-    let digits = yuan.iter().chain(decimals.iter().chain(b"00000").take(5));
-    Some(sign * number(digits)?)
+    let fraction = number(decimals)? * [0, 10_000, 1_000, 100, 10, 1][decimals.len()];
+    Some(sign * number(yuan)?.checked_mul(100 * PARTS)?.checked_add(fraction)?)
 }
 
 /// A percentage with up to five decimals.
@@ -103,18 +103,36 @@ pub(crate) struct BillDay {
     day: Day,
     /// Year, month and day.
     pub(crate) date: [i64; 3],
+    /// The date as providers write it before a time: `2026-12-17 `.
+    prefix: [u8; 11],
 }
 
 impl BillDay {
     pub(crate) fn new(day: Day) -> Self {
         let start = Timestamp::from_millisecond(day.start_ms() as i64).unwrap_or_default();
         let date = Offset::UTC.to_datetime(start).date();
-        Self { day, date: [date.year().into(), date.month().into(), date.day().into()] }
+        let text = format!("{:04}-{:02}-{:02} ", date.year(), date.month(), date.day());
+        let prefix = std::array::from_fn(|at| text.as_bytes()[at]);
+        Self { day, date: [date.year().into(), date.month().into(), date.day().into()], prefix }
     }
 
     /// Parses a time on this day into seconds since midnight. The date may be in any unambiguous
     /// order, and the seconds may be missing.
     pub(crate) fn second(&self, text: &[u8]) -> Result<u32, String> {
+        self.usual_second(text).map_or_else(|| self.any_second(text), Ok)
+    }
+
+    /// Parses only a valid time like `2026-12-17 09:00:04`, which is much faster.
+    fn usual_second(&self, text: &[u8]) -> Option<u32> {
+        let clock = text.strip_prefix(&self.prefix[..])?;
+        let [_, _, b':', _, _, b':', _, _] = clock else { return None };
+        let [hour, minute, second] = [0, 3, 6].map(|at: usize| number(&clock[at..at + 2]));
+        let (hour, minute, second) = (hour?, minute?, second?);
+        (hour < 24 && minute < 60 && second < 60)
+            .then_some((hour * 3_600 + minute * 60 + second) as u32)
+    }
+
+    fn any_second(&self, text: &[u8]) -> Result<u32, String> {
         let unreadable = || "not a time like 2026-12-17 09:00:04".to_owned();
         let mut runs = text.split(|byte| !byte.is_ascii_digit()).filter(|run| !run.is_empty());
         let numbers: [_; 7] = std::array::from_fn(|_| runs.next().map(number));
@@ -157,5 +175,33 @@ impl BillDay {
                 .to_owned()),
             false => Err(format!("which is not on {}", self.day)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn both_parsers_agree_on_the_usual_form(
+            text in "2026-12-1[78] [0-2][0-9]:[0-6][0-9]:[0-6][0-9]",
+        ) {
+            let (day, text) = (BillDay::new("2026-12-17".parse().unwrap()), text.as_bytes());
+            prop_assert_eq!(day.usual_second(text), day.any_second(text).ok());
+        }
+    }
+
+    #[test]
+    fn an_amount_has_up_to_five_decimals_and_cannot_overflow() {
+        let texts = ["7", "7.", "7.1", "7.12", "-7.123", "7.1234", "7.12345", "7.123456", "7.1x"];
+        let valid = [700_000, 700_000, 710_000, 712_000, -712_300, 712_340, 712_345];
+        assert_eq!(
+            Vec::from_iter(texts.iter().filter_map(|it| parts(it.as_bytes(), false))),
+            valid
+        );
+        assert_eq!(parts(b"92233720368547.75807", false), Some(i64::MAX));
+        assert_eq!(parts(b"92233720368547.75808", false), None);
     }
 }
