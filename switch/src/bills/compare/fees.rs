@@ -2,9 +2,11 @@
 
 use super::fee_rows::{FeeRows, is_fee_row};
 use super::finding::own_tail;
+use super::hashed::{FastMap, FastSet};
 use super::ids::{Digest, Tail, format_id};
 use super::references::Index;
 use super::sides::{Billed, Booked};
+use super::sorted::Buckets;
 use super::{Class, Finding, Scope};
 use crate::admin::api::ExactSums;
 use crate::channel::bill::{Entry, Fee, Kind, PARTS, Rate, Step, rounded_fen};
@@ -12,7 +14,7 @@ use crate::config::fees::FeeSection;
 use books::{BookRecord, Day};
 use protocol::id::MchId;
 use protocol::money::Currency;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Exact fees use a finer unit, so that no line is rounded. `PART` is one of a bill's fee parts
@@ -29,16 +31,18 @@ const NO_PARTY: u32 = u32::MAX;
 #[derive(Default)]
 pub(super) struct FeeLines {
     lines: Vec<FeeLine>,
+    buckets: Buckets,
     pub(super) fee_rows: FeeRows,
-    parties: HashMap<Party, u32>,
+    parties: FastMap<Party, u32>,
     /// The lines that belong to no merchant.
     unmatched: MerchantTotals,
     /// Each merchant's payments less refunds of the day, according to the books.
-    booked: HashMap<MchId, i64>,
+    booked: FastMap<MchId, i64>,
     /// The records of days without a bill: the ID, whether it is a charge, and the amount.
     excluded: BTreeSet<(Digest, Tail, bool, i64)>,
 }
 
+#[derive(Clone, Copy)]
 struct FeeLine {
     payment: Digest,
     tail: Tail,
@@ -74,7 +78,7 @@ pub(super) struct Fees {
 
 impl Fees {
     pub(super) fn remark(&self) -> Option<String> {
-        let (count, line) = (self.unattributed.len(), self.unattributed.first()?);
+        let (count, line) = (self.unattributed.len(), self.unattributed.iter().min()?);
         Some(format!("No merchant was found for {count} of the fee rows, first on line {line}."))
     }
 }
@@ -110,13 +114,15 @@ impl FeeLines {
     /// Must come between the last [`Self::add`] and the first [`Self::attribute`].
     pub(super) fn sort(&mut self) {
         self.lines.sort_unstable_by_key(|it| (it.payment, it.kind != Kind::Charge));
+        self.buckets = Buckets::new(self.lines.iter().map(|it| it.payment));
     }
 
     /// Assigns a payment's lines to the merchant of a record of this account.
     pub(super) fn attribute(&mut self, payment: Digest, record: &BookRecord, skips_charges: bool) {
         let start = (payment, skips_charges);
-        let first = self.lines.partition_point(|it| (it.payment, it.kind != Kind::Charge) < start);
-        let lines = self.lines[first..].iter_mut();
+        let bucket = &mut self.lines[self.buckets.range(payment)];
+        let first = bucket.partition_point(|it| (it.payment, it.kind != Kind::Charge) < start);
+        let lines = bucket[first..].iter_mut();
         for line in lines.take_while(|it| it.payment == payment && it.party == NO_PARTY) {
             let party = Party {
                 mch_id: record.mch_id,
@@ -141,19 +147,6 @@ impl FeeLines {
         self.sort();
     }
 
-    /// A reversal undoes its whole charge, and bills differ on which of its amounts they fill in.
-    fn complete_reversals(&mut self) {
-        for lines in self.lines.chunk_by_mut(|a, b| a.payment == b.payment) {
-            let charge = lines.iter().find(|it| it.kind == Kind::Charge);
-            let Some((fen, base)) = charge.map(|it| (it.fen, it.fee.base)) else { continue };
-            for reversal in lines.iter_mut().filter(|it| it.kind == Kind::Reversal) {
-                // The rows must still add up to the bill.
-                self.unmatched.sums.refunded += reversal.fen - fen;
-                (reversal.fen, reversal.fee.base) = (fen, base);
-            }
-        }
-    }
-
     /// Marks the voids that only release an authorisation, so that only their fees count. Returns
     /// the number and the sum of the other voids.
     pub(super) fn resolve_voids(&mut self, is_release: impl Fn(u32) -> bool) -> (u64, i64) {
@@ -168,31 +161,18 @@ impl FeeLines {
         (count, sum)
     }
 
-    /// Adds the fees of a charge's `other` rows to its own fee. If the payment has a refund,
-    /// negative fees stay separate.
-    fn merge_fee_rows(&mut self) {
-        for lines in self.lines.chunk_by_mut(|a, b| a.payment == b.payment) {
-            let [charge @ FeeLine { kind: Kind::Charge, .. }, rest @ ..] = lines else { continue };
-            let has_refund = rest.iter().any(|it| it.kind == Kind::Refund);
-            for FeeLine { kind, step, tail, fee, .. } in rest {
-                let is_returned = has_refund && fee.parts < 0;
-                if (*kind, *step, *tail) == (Kind::Other, None, charge.tail) && !is_returned {
-                    charge.fee.parts =
-                        charge.fee.parts.saturating_add(std::mem::take(&mut fee.parts));
-                }
-            }
-        }
-    }
-
     pub(super) fn check(mut self, rates: &[FeeSection], scope: &Scope, day: Day) -> Fees {
-        self.complete_reversals();
-        self.merge_fee_rows();
+        for lines in self.lines.chunk_by_mut(|a, b| a.payment == b.payment) {
+            complete_reversals(lines, &mut self.unmatched.sums);
+            merge_fee_rows(lines);
+            // Of a payment's equal lines, the first is the one that may be excluded.
+            lines.sort_unstable_by_key(|it| it.line);
+        }
         let parties =
             self.parties.iter().map(|(it, at)| (*at, (it.mch_id, it.rate(rates, scope, day))));
-        let parties: HashMap<_, _> = parties.collect();
-        let (mut rows, mut wrong) =
-            (HashMap::<MchId, MerchantTotals>::new(), BTreeMap::<usize, Deviations>::new());
-        self.lines.sort_unstable_by_key(|it| it.line);
+        let parties: FastMap<_, _> = parties.collect();
+        let mut rows = FastMap::<MchId, MerchantTotals>::default();
+        let mut wrong = BTreeMap::<usize, Deviations>::new();
         let (mut negative, mut unattributed) = (Deviations::default(), Vec::new());
         for line in &self.lines {
             if line.kind == Kind::Other {
@@ -203,7 +183,7 @@ impl FeeLines {
                 continue;
             }
             if line.kind == Kind::Charge && line.fee.parts < 0 && scope.checks_all_rows() {
-                negative.add(line, parties.get(&line.party).map(|it| it.0), 0, scope.currency());
+                negative.add(line, parties.get(&line.party).map(|it| it.0), 0);
             }
             let key = (line.payment, line.tail, line.kind == Kind::Charge, line.fen);
             if self.excluded.remove(&key) {
@@ -220,7 +200,7 @@ impl FeeLines {
             if let Some((at, expected)) = rate.zip(expected)
                 && deviates(line.fee, expected, rates[at].percent)
             {
-                wrong.entry(at).or_default().add(line, Some(mch_id), expected, scope.currency());
+                wrong.entry(at).or_default().add(line, Some(mch_id), expected);
             }
         }
         for (mch_id, net) in &self.booked {
@@ -233,10 +213,35 @@ impl FeeLines {
             findings: wrong
                 .iter()
                 .map(|(at, wrong)| wrong.finding(&rates[*at], scope.currency()))
-                .chain(negative.negative_fee_finding())
+                .chain(negative.negative_fee_finding(scope.currency()))
                 .collect(),
             unchecked,
             unattributed,
+        }
+    }
+}
+
+/// Gives a payment's reversals the amounts of its charge. A reversal undoes the whole charge, and
+/// bills differ on which of its amounts they fill in.
+fn complete_reversals(lines: &mut [FeeLine], unmatched: &mut ExactSums) {
+    let charge = lines.iter().find(|it| it.kind == Kind::Charge);
+    let Some((fen, base)) = charge.map(|it| (it.fen, it.fee.base)) else { return };
+    for reversal in lines.iter_mut().filter(|it| it.kind == Kind::Reversal) {
+        // The rows must still add up to the bill.
+        unmatched.refunded += reversal.fen - fen;
+        (reversal.fen, reversal.fee.base) = (fen, base);
+    }
+}
+
+/// Adds the fees of a payment's `other` rows to that of its charge. If the payment has a refund,
+/// negative fees stay separate.
+fn merge_fee_rows(lines: &mut [FeeLine]) {
+    let [charge @ FeeLine { kind: Kind::Charge, .. }, rest @ ..] = lines else { return };
+    let has_refund = rest.iter().any(|it| it.kind == Kind::Refund);
+    for FeeLine { kind, step, tail, fee, .. } in rest {
+        let is_returned = has_refund && fee.parts < 0;
+        if (*kind, *step, *tail) == (Kind::Other, None, charge.tail) && !is_returned {
+            charge.fee.parts = charge.fee.parts.saturating_add(std::mem::take(&mut fee.parts));
         }
     }
 }
@@ -317,29 +322,18 @@ impl MerchantTotals {
 #[derive(Default)]
 struct Deviations {
     total: MerchantTotals,
-    examples: Vec<String>,
-    /// The examples' IDs.
-    ids: Vec<String>,
-    merchants: BTreeSet<String>,
+    /// The first ones in the bill, in its order.
+    examples: Vec<FeeLine>,
+    merchants: FastSet<MchId>,
 }
 
 impl Deviations {
-    fn add(
-        &mut self,
-        &FeeLine { payment, tail, fen, fee, line, kind, .. }: &FeeLine,
-        mch_id: Option<MchId>,
-        expected: i128,
-        currency: Currency,
-    ) {
-        self.merchants.extend(mch_id.map(|it| it.to_string()));
-        self.total.add(kind, fen, fee, Some(expected));
-        if self.examples.len() < EXAMPLES_MAX {
-            let [billed, base] = [fee.parts, fee.base]
-                .map(|parts| currency.decimal(rounded_fen(parts.into()) as i64));
-            let stated = fee.rate.map(|rate| format!(" at {rate}")).unwrap_or_default();
-            self.ids.extend((!tail.is_unmatched()).then(|| format_id(payment, tail)));
-            self.examples.push(format!("line {line} has {billed} on {base}{stated}"));
-        }
+    fn add(&mut self, charge: &FeeLine, mch_id: Option<MchId>, expected: i128) {
+        self.merchants.extend(mch_id);
+        self.total.add(charge.kind, charge.fen, charge.fee, Some(expected));
+        let rank = self.examples.partition_point(|it| it.line <= charge.line);
+        self.examples.insert(rank, *charge);
+        self.examples.truncate(EXAMPLES_MAX);
     }
 
     fn finding(&self, rate: &FeeSection, currency: Currency) -> Finding {
@@ -353,19 +347,29 @@ impl Deviations {
             currency.decimal(billed),
             currency.display(expected),
         );
-        self.with_examples(format!("{} from {}", rate.account, rate.from), Some(expected), &text)
+        let id = format!("{} from {}", rate.account, rate.from);
+        self.with_examples(id, Some(expected), &text, currency)
     }
 
-    fn negative_fee_finding(&self) -> Option<Finding> {
+    fn negative_fee_finding(&self, currency: Currency) -> Option<Finding> {
         let count = self.total.sums.payments;
         let text = format!(
             "The column fee must be positive if the provider keeps it, but is negative for {count} \
              of the charges"
         );
-        (count > 0).then(|| self.with_examples("negative fees".to_owned(), None, &text))
+        (count > 0).then(|| self.with_examples("negative fees".to_owned(), None, &text, currency))
     }
 
-    fn with_examples(&self, id: String, booked: Option<i64>, text: &str) -> Finding {
+    fn with_examples(
+        &self,
+        id: String,
+        booked: Option<i64>,
+        text: &str,
+        currency: Currency,
+    ) -> Finding {
+        let merchants = BTreeSet::from_iter(self.merchants.iter().map(MchId::as_str));
+        let examples = Vec::from_iter(self.examples.iter().map(|it| it.describe(currency)));
+        let matched = self.examples.iter().filter(|it| !it.tail.is_unmatched());
         Finding {
             class: Class::Fee,
             id,
@@ -373,21 +377,30 @@ impl Deviations {
             billed: Some(rounded_fen(self.total.sums.fee_parts.into()) as i64),
             booked,
             transaction_id: None,
-            mch: self.merchants.first().filter(|_| self.merchants.len() == 1).cloned(),
+            mch: merchants.first().filter(|_| merchants.len() == 1).map(|it| (*it).to_owned()),
             order: None,
-            examples: self.ids.clone(),
-            text: format!("{text}: {}.{}", self.examples.join("; "), self.several_merchants()),
+            examples: matched.map(|it| format_id(it.payment, it.tail)).collect(),
+            text: format!("{text}: {}.{}", examples.join("; "), several_merchants(&merchants)),
             next: None,
         }
     }
+}
 
-    fn several_merchants(&self) -> String {
-        let listed = self.merchants.iter().take(MERCHANTS_LISTED).map(String::as_str);
-        let listed = Vec::from_iter(listed).join(", ");
-        match self.merchants.len() {
-            ..=1 => String::new(),
-            2..=MERCHANTS_LISTED => format!(" Merchants: {listed}."),
-            count => format!(" Merchants: {listed}, and {} more.", count - MERCHANTS_LISTED),
-        }
+impl FeeLine {
+    fn describe(&self, currency: Currency) -> String {
+        let Self { fee, line, .. } = self;
+        let [billed, base] =
+            [fee.parts, fee.base].map(|parts| currency.decimal(rounded_fen(parts.into()) as i64));
+        let stated = fee.rate.map(|rate| format!(" at {rate}")).unwrap_or_default();
+        format!("line {line} has {billed} on {base}{stated}")
+    }
+}
+
+fn several_merchants(merchants: &BTreeSet<&str>) -> String {
+    let listed = Vec::from_iter(merchants.iter().copied().take(MERCHANTS_LISTED)).join(", ");
+    match merchants.len() {
+        ..=1 => String::new(),
+        2..=MERCHANTS_LISTED => format!(" Merchants: {listed}."),
+        count => format!(" Merchants: {listed}, and {} more.", count - MERCHANTS_LISTED),
     }
 }

@@ -29,6 +29,11 @@ impl Digest {
         Self([0, 8].map(|start| u64::from_be_bytes(std::array::from_fn(|at| hash[start + at]))))
     }
 
+    /// The index of its range, if all digests are divided into `count` equal ranges.
+    pub(super) fn bucket(self, count: usize) -> usize {
+        ((u128::from(self.0[0]) * count as u128) >> 64) as usize
+    }
+
     fn to_bytes(self) -> [u8; 16] {
         (u128::from(self.0[0]) << 64 | u128::from(self.0[1])).to_be_bytes()
     }
@@ -89,20 +94,24 @@ impl Tail {
 /// Parses an ID. Returns `None` if payswitch cannot have generated it.
 pub(super) fn parse(text: &[u8]) -> Option<(Digest, Tail)> {
     let (head, [kind, rest @ ..]) = text.split_at_checked(26)? else { return None };
-    let value = |text: &[u8]| {
-        text.iter().try_fold(0_u128, |value, byte| {
-            let digit = VALUES[usize::from(*byte)];
-            (digit < 32 && value >> 123 == 0).then(|| value << 5 | u128::from(digit))
-        })
-    };
-    let (digest, low) = (value(head)?, value(rest)?);
+    let (top, middle, bottom) = (value(&head[..2])?, value(&head[2..14])?, value(&head[14..])?);
+    let digest = (top < 256).then_some([top << 56 | middle >> 4, middle << 60 | bottom])?;
+    let low = value(rest)?;
     let low = match (kind, rest.len()) {
         (_, 2) if low < 256 => low as u32,
         (b'R', 5) => low as u32 | Tail::HASHED,
         _ => return None,
     };
     let kind = KINDS.iter().position(|known| known == kind)? as u32;
-    Some((Digest([(digest >> 64) as u64, digest as u64]), Tail(kind << Tail::KIND_SHIFT | low)))
+    Some((Digest(digest), Tail(kind << Tail::KIND_SHIFT | low)))
+}
+
+/// The value of up to 12 base-32 digits. They are validated together, which saves a branch each.
+fn value(text: &[u8]) -> Option<u64> {
+    let digits = text.iter().map(|byte| u64::from(VALUES[usize::from(*byte)]));
+    let (value, bits) =
+        digits.fold((0_u64, 0_u64), |(value, bits), it| (value << 5 | it, bits | it));
+    (bits < 32).then_some(value)
 }
 
 /// Formats an ID: the inverse of [`parse`].

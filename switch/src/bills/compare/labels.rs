@@ -1,9 +1,10 @@
 //! Short texts by payment, such as the bill's description of each order. They identify a payment
 //! that the books lack, because its ID at the provider is a hash.
 
+use super::hashed::FastSet;
 use super::ids::Digest;
 use crate::channel::bill::printable;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 #[derive(Default)]
 pub(super) struct Labels {
@@ -24,7 +25,7 @@ impl Labels {
     }
 
     /// Frees the labels added since the last call, except the first of each of these payments.
-    pub(super) fn keep(&mut self, wanted: &HashSet<Digest>) {
+    pub(super) fn keep(&mut self, wanted: &FastSet<Digest>) {
         let mut kept = std::mem::take(&mut self.kept);
         for (payment, text) in self.added().filter(|it| wanted.contains(&it.0)) {
             kept.entry(payment).or_insert_with(|| printable(text));

@@ -9,12 +9,14 @@ mod fee_rows;
 mod fees;
 mod finding;
 mod foreign;
+mod hashed;
 mod ids;
 mod labels;
 mod lost;
 mod references;
 mod rules;
 mod sides;
+mod sorted;
 #[cfg(test)]
 pub(super) mod tests;
 mod voids;
@@ -35,6 +37,7 @@ use books::{BookRecord, Day, Filter, StateFilter, Zone};
 use bridge::Bridge;
 use fees::Fees;
 use foreign::ForeignOwners;
+use hashed::FastSet;
 use ids::{Digest, Tail};
 use protocol::id::ShortText;
 use protocol::money::Currency;
@@ -42,7 +45,7 @@ use rules::{Checker, Issue, Verdict};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use sides::{Billed, Payment, Sides};
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The largest tolerated difference between the provider's clock and ours.
 pub(super) const MAX_SKEW_MS: u64 = 5 * 60_000;
@@ -351,6 +354,8 @@ impl Comparison {
     ) -> Result<(), String> {
         self.days_read.extend(is_over.then_some(self.day));
         self.sides.fees.sort();
+        // Most rows have one record, and growing would copy them all.
+        self.sides.booked.reserve(self.sides.billed.len() / 8 * 9);
         // Open records come first, so that one that becomes final meanwhile is not missed.
         self.load(ledger, &Filter { state: Some(StateFilter::Open), ..Filter::default() }, None)?;
         let from = self
@@ -409,7 +414,7 @@ impl Comparison {
         &mut self,
         ledger: &mut dyn Ledger,
         filter: &Filter,
-        only: Option<&HashSet<Digest>>,
+        only: Option<&FastSet<Digest>>,
     ) -> Result<(), String> {
         for filter in self.scope.filters(filter) {
             ledger.records(&filter, &mut |record| {
@@ -435,7 +440,7 @@ impl Comparison {
         &mut self,
         ledger: &mut dyn Ledger,
         filter: Filter,
-        only: &HashSet<Digest>,
+        only: &FastSet<Digest>,
     ) -> Result<(), String> {
         for filter in [Filter { state: Some(StateFilter::Open), ..Filter::default() }, filter] {
             ledger.records(&filter, &mut |record| {
@@ -468,8 +473,8 @@ impl Comparison {
     }
 
     /// Drops the payments that match and that no earlier bill can list. Returns the rest.
-    fn drop_matched(&mut self) -> HashSet<Digest> {
-        let (mut kept, day) = (HashSet::new(), self.day);
+    fn drop_matched(&mut self) -> FastSet<Digest> {
+        let (mut kept, day) = (FastSet::default(), self.day);
         let earliest = self.scope.earliest_related(day);
         let mut bridge = std::mem::take(&mut self.bridge);
         self.each_payment(|_, payment, verdicts| {
@@ -604,7 +609,7 @@ impl Comparison {
     }
 
     /// Loads the rows of the `kept` payments from other days' bills.
-    fn read_other_bills(&mut self, bills: &mut dyn OtherBills, kept: &HashSet<Digest>) {
+    fn read_other_bills(&mut self, bills: &mut dyn OtherBills, kept: &FastSet<Digest>) {
         let (mut wanted, today) = (BTreeMap::<_, bool>::new(), self.day);
         self.each_payment(|checker, payment, verdicts| {
             let is_needed = verdicts.iter().any(|it| matches!(it.issue, Issue::NeedsBill(_)));

@@ -3,9 +3,11 @@
 //! Such a row enters the comparison under a hash of its reference, and gets our ID once exactly one
 //! record has that reference. The rest keep the hash, so a charge and its reversal still cancel out.
 
+use super::hashed::FastSet;
 use super::ids::{self, Digest, Tail};
 use super::rules::Issue;
 use super::sides::{Billed, Booked};
+use super::sorted::{Buckets, sort_grown};
 use super::voids::Captures;
 use super::{Comparison, LOOKUPS_MAX, Ledger, MAX_SKEW_MS, OLDER_LOOKUPS_MAX, OtherBills, span};
 use crate::bills::{HOUR_MS, LOOKBACK_DAYS, days};
@@ -73,6 +75,7 @@ type Ids = (Digest, Tail, Tail);
 #[derive(Default)]
 pub(super) struct Index {
     sorted: Vec<(Digest, Ids)>,
+    buckets: Buckets,
     /// New entries, which are searchable after [`Self::sort`].
     added: Vec<(Digest, Ids)>,
     /// Card records that got no reference, because they failed or operators decided them.
@@ -101,13 +104,15 @@ impl Index {
             added if self.sorted.is_empty() => self.sorted = added,
             added => self.sorted.extend(added),
         }
-        self.sorted.sort_unstable();
+        sort_grown(&mut self.sorted, |it| *it);
         self.sorted.dedup();
+        self.buckets = Buckets::new(self.sorted.iter().map(|it| it.0));
     }
 
     /// The IDs for a row. Money that returns under a charge's reference undoes that charge.
     pub(super) fn find(&self, key: Digest, kind: Kind) -> Ids {
-        let rest = &self.sorted[self.sorted.partition_point(|it| it.0 < key)..];
+        let bucket = &self.sorted[self.buckets.range(key)];
+        let rest = &bucket[bucket.partition_point(|it| it.0 < key)..];
         let records = rest.iter().take_while(|it| it.0 == key).map(|it| it.1);
         let mut refunds = records.clone().filter(|it| kind != Kind::Charge && it.2 != Tail::NONE);
         if records.clone().any(|it| it.0 != rest[0].1.0) || refunds.clone().nth(1).is_some() {
@@ -180,7 +185,7 @@ impl Comparison {
                 && it.billed[0].day < self.day
                 && it.own_record().is_none()
         });
-        let wanted: HashSet<_> = pairs.map(|it| it.digest).collect();
+        let wanted: FastSet<_> = pairs.map(|it| it.digest).collect();
         if wanted.is_empty() {
             return Ok(());
         }
@@ -224,7 +229,7 @@ impl Comparison {
 
     /// The references under which money moved on this day, and that no record has.
     fn unknown_references(&mut self) -> BTreeMap<Digest, String> {
-        let mut keys = HashSet::new();
+        let mut keys = FastSet::default();
         self.each_payment(|checker, payment, verdicts| {
             // Only the record tells whether the reversal of an earlier bill's charge is late.
             let spans_bills =

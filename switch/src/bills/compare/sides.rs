@@ -4,15 +4,17 @@ use super::Scope;
 use super::external::Orders;
 use super::fee_rows::is_fee_row;
 use super::fees::FeeLines;
+use super::hashed::FastMap;
 use super::ids::{self, Digest, Tail};
 use super::labels::Labels;
 use super::references::Index;
+use super::sorted::sort_grown;
 use crate::channel::bill::{Entry, Kind, Step};
 use crate::engine::Namespace;
 use books::{BookRecord, Day, State};
 use protocol::id::TransactionId;
 use protocol::message::RefundOrigin;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 /// A bill's row that has one of our IDs.
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +84,7 @@ pub(super) struct Sides {
     pub(super) references: Labels,
     /// The merchant IDs of the booked payments.
     pub(super) merchants: Labels,
-    owners: HashMap<Box<[u8]>, Owner>,
+    owners: FastMap<Box<[u8]>, Owner>,
     names: Vec<String>,
 }
 
@@ -207,7 +209,7 @@ impl Sides {
 
     /// Adds the result of [`Self::convert_record`].
     pub(super) fn add_record(&mut self, booked: Booked, record: &BookRecord) {
-        self.merchants.add(booked.payment, record.mch_id.as_str().as_bytes());
+        self.merchants.add(booked.payment, record.mch_id.as_bytes());
         self.booked.push(booked);
     }
 
@@ -243,7 +245,7 @@ impl Sides {
     pub(super) fn sort(&mut self) {
         self.billed.sort_unstable_by_key(|it| (it.payment, it.day, it.line));
         let key = |it: &Booked| (it.payment, it.transaction_id, it.refund);
-        self.booked.sort_unstable_by_key(|it| (key(it), !it.state.is_final()));
+        sort_grown(&mut self.booked, |it| (key(it), !it.state.is_final()));
         self.booked.dedup_by_key(|it| key(it));
     }
 

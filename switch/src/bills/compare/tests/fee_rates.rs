@@ -137,3 +137,29 @@ fn the_books_are_summed_by_merchant_and_findings_name_theirs() {
     let expected = [(Class::OnlyHere, "M2"), (Class::Amount, "M000001"), (Class::Fee, "M000001")];
     assert_eq!(named, expected.map(|(class, mch)| (class, Some(mch.to_owned()))));
 }
+
+#[test]
+fn many_merchants_get_the_sums_of_a_plain_loop_and_examples_in_the_bills_order() {
+    let (mut world, mut expected) = (World::default(), BTreeMap::<String, (i64, i64)>::new());
+    // Digests are hashes, so the comparison sees these payments in another order.
+    for index in 0..600 {
+        let (mch, fen) = (format!("M{}", index * 7 % 12), if index % 5 == 4 { 30 } else { 8 });
+        let mch_id = MchId::parse(mch.as_bytes()).unwrap();
+        let record = BookRecord { mch_id, ..paid(index, at(HOUR), at(HOUR)) };
+        world.add(&[&record], &[with_fee(Kind::Charge, &record, fen)]);
+        let sums = expected.entry(mch).or_default();
+        *sums = (sums.0 + record.amount, sums.1 + fen * PARTS);
+    }
+    expected.insert(String::new(), (0, 0));
+    let mut comparison = world.compare(DAY, true);
+    assert_eq!(comparison.check_fees(&[rate(ACCOUNT, DAY, "0.6", "")]), 0);
+    let sums = comparison.sums().iter().map(|(mch, it)| (mch.clone(), (it.paid, it.fee_parts)));
+    assert_eq!(BTreeMap::from_iter(sums), expected);
+    let findings = Vec::from_iter(comparison.findings());
+    let [Finding { examples, text, .. }] = &findings[..] else { panic!("{findings:?}") };
+    assert_eq!(*examples, [4, 9, 14].map(|it| charge(it, 1).to_string()));
+    assert!(
+        text.contains("in 120 charges") && text.contains(": line 6 has 0.30 on 12.50; line 11")
+    );
+    assert!(text.contains(" Merchants: M0, M1, M10, M11, M2, "), "{text}");
+}
