@@ -1,6 +1,6 @@
 //! Packs records in memory, in about half the space of [`BookRecord`]s and with no allocation each.
 
-use crate::column::{Cell, Column, Scratch, put_digits};
+use crate::column::{Cell, Column, LastValues, Scratch, put_digits};
 use crate::{BookRecord, Kind, Position, State};
 use protocol::code::{Method, Reason, Scene};
 use protocol::id::ShortText;
@@ -286,7 +286,8 @@ impl<'a> Row<'a> {
     }
 
     pub(crate) fn record(self) -> BookRecord {
-        BookRecord::from_cells(|column| self.cell(column)).expect("the cells are those of a line")
+        BookRecord::from_cells(|column| self.cell(column), &mut LastValues::default())
+            .expect("the cells are those of a line")
     }
 
     #[inline]

@@ -3,7 +3,11 @@
 //! Columns are only ever added, at the end.
 
 use crate::record::FromText;
-use crate::{BookRecord, Tags};
+use crate::{BookRecord, Kind, State, Tags};
+use protocol::code::{Method, Reason, Scene};
+use protocol::id::MchId;
+use protocol::money::Currency;
+use std::sync::Arc;
 
 /// The type of a column's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,11 +115,37 @@ impl<'a> Cell<'a> {
         T::from_text(self.text()?)
     }
 
+    /// As [`Self::value`], but a repeated entry of a dictionary is not parsed again.
+    #[inline]
+    fn repeated<T: FromText + Clone>(self, last: &mut Last<'a, T>) -> Option<T> {
+        let Self::Text(text) = self else { return None };
+        if last.as_ref().is_none_or(|it| !std::ptr::eq(it.0, text)) {
+            *last = Some((text, self.value()?));
+        }
+        last.as_ref().map(|it| it.1.clone())
+    }
+
     /// `Some(None)` for null; `None` if `read` fails.
     pub(crate) fn nullable<T>(self, read: impl FnOnce(Self) -> Option<T>) -> Option<Option<T>> {
         if self == Self::Null { Some(None) } else { read(self).map(Some) }
     }
 }
+
+/// The previous record's values in the columns with a dictionary. Most records repeat them.
+#[derive(Default)]
+pub(crate) struct LastValues<'a> {
+    kind: Last<'a, Kind>,
+    mch_id: Last<'a, MchId>,
+    state: Last<'a, State>,
+    reason: Last<'a, Reason>,
+    method: Last<'a, Method>,
+    scene: Last<'a, Scene>,
+    currency: Last<'a, Currency>,
+    account: Last<'a, Arc<str>>,
+}
+
+/// A text, and the value that was parsed from it.
+type Last<'a, T> = Option<(&'a [u8], T)>;
 
 /// A buffer for the decimal digits of a transaction ID.
 pub(crate) type Scratch = [u8; 18];
@@ -173,26 +203,29 @@ impl BookRecord {
     }
 
     /// Builds a record from its cells, or returns `None` if one is invalid.
-    pub(crate) fn from_cells<'a>(cell: impl Fn(Column) -> Cell<'a>) -> Option<Self> {
+    pub(crate) fn from_cells<'a>(
+        cell: impl Fn(Column) -> Cell<'a>,
+        last: &mut LastValues<'a>,
+    ) -> Option<Self> {
         Some(Self {
-            kind: cell(Column::Kind).value()?,
+            kind: cell(Column::Kind).repeated(&mut last.kind)?,
             at: cell(Column::At).integer()?,
             created_at: cell(Column::CreatedAt).integer()?,
             transaction_id: cell(Column::TransactionId).value()?,
             ordinal: cell(Column::Ordinal).integer()?,
-            mch_id: cell(Column::MchId).value()?,
+            mch_id: cell(Column::MchId).repeated(&mut last.mch_id)?,
             out_trade_no: cell(Column::OutTradeNo).value()?,
             out_refund_no: cell(Column::OutRefundNo).nullable(Cell::value)?,
-            state: cell(Column::State).value()?,
-            reason: cell(Column::Reason).value()?,
-            method: cell(Column::Method).value()?,
-            scene: cell(Column::Scene).value()?,
-            currency: cell(Column::Currency).value()?,
+            state: cell(Column::State).repeated(&mut last.state)?,
+            reason: cell(Column::Reason).repeated(&mut last.reason)?,
+            method: cell(Column::Method).repeated(&mut last.method)?,
+            scene: cell(Column::Scene).repeated(&mut last.scene)?,
+            currency: cell(Column::Currency).repeated(&mut last.currency)?,
             amount: cell(Column::Amount).integer()?,
             moved: cell(Column::Moved).integer()?,
             net: cell(Column::Net).integer()?,
             channel: cell(Column::Channel).nullable(Cell::integer)?,
-            account: cell(Column::Account).nullable(Cell::value)?,
+            account: cell(Column::Account).nullable(|it| it.repeated(&mut last.account))?,
             charge_no: cell(Column::ChargeNo).nullable(Cell::value)?,
             refund_no: cell(Column::RefundNo).nullable(Cell::value)?,
             channel_ref: cell(Column::ChannelRef).nullable(Cell::value)?,

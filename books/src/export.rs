@@ -2,12 +2,13 @@
 
 mod sheet;
 
-use crate::chunk;
+use crate::chunk::{self, Chunk};
 use crate::column::{Cell, Column, ColumnType, FIRST_COLUMNS, Scratch};
 use crate::format::Stream;
 use crate::{BookRecord, Error, ExportQuery, Format, Providers, Scan, View, Zone, rfc3339};
 use std::borrow::Cow;
 use std::io;
+use std::sync::Arc;
 
 /// Yields an export's bytes, one row group at a time. A piece may be empty. The iterator ends after
 /// an error, and its output must then not be presented as a complete file.
@@ -21,7 +22,7 @@ enum Writer {
     Csv { excel: bool, zone: Zone, started: bool },
     Sheet { zone: Zone, providers: Providers, lang: usize, started: bool },
     Jsonl,
-    Parquet { stream: Option<Box<Stream>>, buffered: Vec<BookRecord> },
+    Parquet { stream: Option<Box<Stream>>, buffered: Vec<Arc<Chunk>> },
 }
 
 impl View {
@@ -57,37 +58,38 @@ impl Iterator for Export {
         self.scan.view.live.providers.name(&mut records);
         // The header waits for the first record, so that an early error can be the whole response.
         let bytes =
-            if records.is_empty() && !last { Ok(Vec::new()) } else { writer.write(records, last) };
+            if records.is_empty() && !last { Ok(Vec::new()) } else { writer.write(&records, last) };
         self.writer = (bytes.is_ok() && !last).then_some(writer);
         Some(bytes.map_err(Error::io("the export".as_ref())))
     }
 }
 
 impl Writer {
-    fn write(&mut self, records: Vec<BookRecord>, last: bool) -> io::Result<Vec<u8>> {
+    fn write(&mut self, records: &[BookRecord], last: bool) -> io::Result<Vec<u8>> {
         match self {
             Self::Csv { excel, zone, started } => {
-                csv(&records, !std::mem::replace(started, true), *excel, zone)
+                csv(records, !std::mem::replace(started, true), *excel, zone)
             }
             Self::Sheet { zone, providers, lang, started } => {
-                Ok(sheet::csv(&records, !std::mem::replace(started, true), zone, providers, *lang))
+                Ok(sheet::csv(records, !std::mem::replace(started, true), zone, providers, *lang))
             }
             Self::Jsonl => {
                 let mut bytes = Vec::new();
-                for record in &records {
+                for record in records {
                     serde_json::to_writer(&mut bytes, record)?;
                     bytes.push(b'\n');
                 }
                 Ok(bytes)
             }
             Self::Parquet { stream, buffered } => {
-                buffered.extend(records);
-                if buffered.len() < PARQUET_GROUP_RECORDS && !last {
+                chunk::append(buffered, records);
+                let count: usize = buffered.iter().map(|chunk| chunk.len()).sum();
+                if count < PARQUET_GROUP_RECORDS && !last {
                     return Ok(Vec::new());
                 }
                 let mut started = stream.take().map_or_else(|| Stream::new().map(Box::new), Ok)?;
                 if !buffered.is_empty() {
-                    started.write(&Vec::from_iter(chunk::rows(&chunk::pack(buffered))))?;
+                    started.write(&Vec::from_iter(chunk::rows(buffered)))?;
                     buffered.clear();
                 }
                 Ok(if last { started.finish()? } else { stream.insert(started).take()? })

@@ -149,7 +149,7 @@ impl Filter {
             && self.moved_decimal.is_none_or(|it| it.equals(record.moved, record.currency))
             && self.channel.is_none_or(|channel| record.channel == Some(channel))
             && self.account.as_deref().is_none_or(|wanted| {
-                record.account.as_deref().is_some_and(|it| is_of_account(it, wanted))
+                record.account.as_deref().is_some_and(|it| is_of_account(it.as_bytes(), wanted))
             })
             && self.method.is_none_or(|method| record.method == method)
             && self.scene.is_none_or(|scene| record.scene == scene)
@@ -178,8 +178,8 @@ impl Filter {
     }
 }
 
-pub(crate) fn is_of_account(account: &str, wanted: &str) -> bool {
-    account.strip_prefix(wanted).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+pub(crate) fn is_of_account(account: &[u8], wanted: &str) -> bool {
+    matches!(account.strip_prefix(wanted.as_bytes()), Some([] | [b'/', ..]))
 }
 
 fn has_reference(record: &BookRecord, id: ShortText) -> bool {

@@ -1,20 +1,25 @@
 //! The file format: Parquet, with added checksums that other readers ignore.
 
+mod accounts;
 mod bloom;
+mod cells;
 mod checksums;
+mod exported;
 mod read;
 mod runs;
 mod texts;
 mod write;
 
 pub(crate) use bloom::Needle;
+pub(crate) use cells::Cells;
 pub(crate) use checksums::FileData;
-pub(crate) use read::{Cells, Index, RowGroup, RowGroupIndex};
+pub use exported::read_export;
+pub(crate) use read::{Index, RowGroup, RowGroupIndex};
 #[cfg(test)]
 pub(crate) use write::encode_in_groups;
 pub(crate) use write::{Stream, encode};
 
-use crate::column::{Column, ColumnType};
+use crate::column::{Column, ColumnType, FIRST_COLUMNS};
 use parquet::basic::{LogicalType, Repetition, TimeUnit, Type as Physical};
 use parquet::schema::types::{SchemaDescriptor, Type};
 use std::sync::{Arc, LazyLock};
@@ -43,3 +48,9 @@ static SCHEMA: LazyLock<SchemaDescriptor> = LazyLock::new(|| {
     let record = Type::group_type_builder("line").with_fields(fields.collect());
     SchemaDescriptor::new(Arc::new(record.build().expect("a group of plain fields is valid")))
 });
+
+/// Whether a file has the columns of this release, or those of an earlier or a later one.
+fn has_our_columns(schema: &SchemaDescriptor) -> bool {
+    let known = schema.columns().len().clamp(FIRST_COLUMNS, Column::ALL.len());
+    schema.columns().starts_with(&SCHEMA.columns()[..known])
+}

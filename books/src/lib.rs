@@ -39,6 +39,7 @@ pub use calendar::{Day, parse_time, rfc3339};
 pub use error::{Error, GROUPS_MAX};
 pub use export::{Export, spreadsheet_cell};
 pub use filter::{Filter, MajorUnits, StateFilter};
+pub use format::read_export;
 pub use growing::{FILE_RECORDS, GrowingFile};
 pub use jws::{JwsError, KeyError, KeySet, ReceiptKey};
 pub use lost::LossScope;

@@ -66,6 +66,23 @@ impl Rows<'_> {
         }
     }
 
+    /// Calls `each` for these rows' records, without their tags.
+    pub(crate) fn each_without_tags(
+        &self,
+        rows: &[usize],
+        each: &mut dyn FnMut(&BookRecord),
+    ) -> Result<(), Error> {
+        match self {
+            Self::Memory(chunk) => {
+                for row in rows {
+                    each(&BookRecord { tags: None, ..chunk.row(*row).record() });
+                }
+                Ok(())
+            }
+            Self::File(group) => group.each_record(rows, Some(Column::Tags), |it| each(&it)),
+        }
+    }
+
     pub(crate) fn tags(&self, rows: &[usize]) -> Result<Vec<Option<Tags>>, Error> {
         let read = |cell: Cell<'_>| cell.text().map(Tags::from_stored);
         Ok(match self {
@@ -149,9 +166,10 @@ impl Search {
             && self.filter.to.is_none_or(|to| *at.start() < to)
     }
 
-    /// Returns `false` if the footer shows that no record in the row group matches.
+    /// Returns `false` if the cached index shows that no record in the row group matches.
     pub(crate) fn may_match(&self, group: &RowGroupIndex) -> bool {
         self.overlaps(&group.at)
+            && self.filter.account.as_deref().is_none_or(|it| group.may_have_account(it))
             && self.texts.iter().all(|either| {
                 either.iter().any(|(column, needle)| group.may_match(*column, &needle.text))
             })
@@ -188,17 +206,18 @@ impl Search {
             }
             Ok::<_, Error>(())
         };
+        if let Some(account) = &filter.account {
+            narrow(
+                Column::Account,
+                &mut |cell| matches!(cell, Cell::Text(text) if is_of_account(text, account)),
+            )?;
+        }
         let span = filter.from.unwrap_or(0)..filter.to.unwrap_or(u64::MAX);
         if !(span.contains(at.start()) && span.contains(at.end())) {
             narrow(Column::At, &mut |at| at.integer().is_some_and(|at: u64| span.contains(&at)))?;
         }
         if filter.channel.is_some() {
             narrow(Column::Channel, &mut |channel| channel.integer() == filter.channel)?;
-        }
-        if let Some(account) = &filter.account {
-            narrow(Column::Account, &mut |it| {
-                it.text().is_some_and(|it| is_of_account(it, account))
-            })?;
         }
         for (column, min, max) in [
             (Column::Amount, filter.amount_min, filter.amount_max),
@@ -261,6 +280,11 @@ impl Search {
                 return Ok(None);
             }
             candidates.push(possible);
+        }
+        if let Some(account) = &self.filter.account
+            && !group.may_have_account(account)?
+        {
+            return Ok(None);
         }
         let mut rows = Vec::from_iter(0..group.index.rows);
         for possible in candidates {

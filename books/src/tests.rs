@@ -88,6 +88,10 @@ fn refund(of: &BookRecord, ordinal: u8, at: u64) -> BookRecord {
     }
 }
 
+fn without_tags(records: &[BookRecord]) -> Vec<BookRecord> {
+    records.iter().map(|record| BookRecord { tags: None, ..record.clone() }).collect()
+}
+
 /// Returns a file of records, which must share a day and a shard.
 fn file(first_block: u64, records: &[BookRecord]) -> GrowingFile {
     let (day, shard) = (records[0].day(), records[0].transaction_id.shard());

@@ -52,6 +52,22 @@ impl View {
         Scan { view: self.clone(), search: Search::new(filter), days: None, runs: Vec::new() }
     }
 
+    /// Calls `each` for the records of [`Self::scan`], without their tags. This is faster, because
+    /// it neither reads the tags nor collects the records.
+    pub fn each_without_tags(
+        &self,
+        filter: &Filter,
+        each: &mut dyn FnMut(&BookRecord),
+    ) -> Result<(), Error> {
+        let mut scan = self.scan(filter);
+        while let Some(result) = scan.step(|search, run| {
+            run.read(|rows| rows.each_without_tags(&search.select(&rows)?, each))
+        }) {
+            result?;
+        }
+        Ok(())
+    }
+
     /// Collects the matching records, oldest first. Use this only with selective filters.
     pub fn all(&self, filter: &Filter) -> Result<Vec<BookRecord>, Error> {
         let mut records = Vec::new();

@@ -1,21 +1,18 @@
 //! Reads chosen rows and columns of a file.
 
+use super::accounts::AccountFilter;
 use super::bloom::{self, Needle};
+use super::cells::{self, Cells};
 use super::checksums::{Checksums, FileData};
-use super::{NAME_KEY, SCHEMA};
-use crate::column::{Cell, Column, FIRST_COLUMNS};
+use super::{NAME_KEY, has_our_columns};
+use crate::column::{Cell, Column};
 use crate::record::FromText;
 use crate::{BookRecord, Error, FileName};
-use parquet::basic::{Compression, ZstdLevel};
-use parquet::column::reader::ColumnReaderImpl;
-use parquet::data_type::{ByteArray, ByteArrayType, DataType, Int64Type};
-use parquet::errors::ParquetError;
 use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaDataReader, RowGroupMetaData};
-use parquet::file::serialized_reader::SerializedPageReader;
 use parquet::file::statistics::Statistics;
 use protocol::id::{ShortText, TransactionId};
 use std::ops::{Range, RangeInclusive};
-use std::sync::Arc;
+use std::sync::OnceLock;
 
 /// The parts of a footer that searches need. At a tenth of its size, thousands can be cached.
 pub(crate) struct Index {
@@ -31,6 +28,8 @@ pub(crate) struct RowGroupIndex {
     pub(crate) transaction_ids: RangeInclusive<TransactionId>,
     /// The column chunks, in the order of [`Column::ALL`].
     chunks: Box<[ColumnChunk]>,
+    /// Set by the first search for an account.
+    accounts: OnceLock<AccountFilter>,
 }
 
 struct ColumnChunk {
@@ -53,9 +52,7 @@ impl Index {
             let other = written_as.unwrap_or_default();
             return Err(data.damaged(format_args!("it was written as {other:?}")));
         }
-        let columns = file.schema_descr().columns();
-        let known = columns.len().clamp(FIRST_COLUMNS, Column::ALL.len());
-        if !columns.starts_with(&SCHEMA.columns()[..known]) {
+        if !has_our_columns(file.schema_descr()) {
             return Err(data.damaged("its columns do not match the schema of the books"));
         }
         let groups = footer.row_groups().iter().map(RowGroupIndex::new).collect::<Option<_>>();
@@ -98,7 +95,13 @@ impl RowGroupIndex {
                     })
                 })
                 .collect::<Option<_>>()?,
+            accounts: OnceLock::new(),
         })
+    }
+
+    /// Returns `false` if an earlier search has shown that no row is of this account.
+    pub(crate) fn may_have_account(&self, account: &str) -> bool {
+        self.accounts.get().is_none_or(|accounts| accounts.may_have(account))
     }
 
     /// Returns `false` if the footer alone shows that no row has this text in the column.
@@ -157,6 +160,15 @@ impl RowGroup<'_> {
         Ok(mask.is_in(&self.sums.read_checked(self.data, start..start + bloom::BLOCK)?))
     }
 
+    /// Returns `false` if no row is of this account. Only the first call reads the file.
+    pub(crate) fn may_have_account(&self, account: &str) -> Result<bool, Error> {
+        if self.index.accounts.get().is_none() {
+            let accounts = self.cells(Column::Account, &Vec::from_iter(0..self.index.rows))?;
+            self.index.accounts.get_or_init(|| AccountFilter::new(&accounts, self.index.rows));
+        }
+        Ok(self.index.may_have_account(account))
+    }
+
     /// Reads these rows of an enum column. A run of equal values is parsed only once.
     pub(crate) fn enums<T: FromText + Copy>(
         &self,
@@ -180,19 +192,29 @@ impl RowGroup<'_> {
         if pages.is_empty() || rows.is_empty() {
             return Ok(Cells::Nulls);
         }
-        let pages = self.bytes(pages)?;
-        let cells = match column.holds().is_integer() {
-            true => self.gather::<Int64Type>(column, pages, rows).map(Cells::Integers),
-            false => self.gather::<ByteArrayType>(column, pages, rows).map(Cells::Texts),
-        };
-        cells.map_err(|error| self.data.damaged(error))
+        let pages = self.sums.read_checked(self.data, pages.start as usize..pages.end as usize)?;
+        Cells::decode(column, pages, self.index.rows, rows).map_err(|it| self.data.damaged(it))
     }
 
     pub(crate) fn records(&self, rows: &[usize]) -> Result<Vec<BookRecord>, Error> {
-        let columns = Column::ALL.iter().map(|column| self.cells(*column, rows));
+        let mut records = Vec::with_capacity(rows.len());
+        self.each_record(rows, None, |record| records.push(record))?;
+        Ok(records)
+    }
+
+    /// Calls `each` for these rows' records. The `skipped` column is taken as null.
+    pub(crate) fn each_record(
+        &self,
+        rows: &[usize],
+        skipped: Option<Column>,
+        each: impl FnMut(BookRecord),
+    ) -> Result<(), Error> {
+        let columns = Column::ALL.iter().map(|&column| match Some(column) == skipped {
+            true => Ok(Cells::Nulls),
+            false => self.cells(column, rows),
+        });
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
-        let record = |index| BookRecord::from_cells(|column| columns[column as usize].get(index));
-        (0..rows.len()).map(|index| record(index).ok_or_else(|| self.invalid())).collect()
+        cells::each_record(&columns, rows.len(), each).ok_or_else(|| self.invalid())
     }
 
     /// Whether the file still has the checksum of the content that its index describes.
@@ -204,74 +226,4 @@ impl RowGroup<'_> {
     pub(crate) fn invalid(&self) -> Error {
         self.data.damaged("a record has an invalid value")
     }
-
-    fn bytes(&self, range: &Range<u32>) -> Result<bytes::Bytes, Error> {
-        self.sums.read_checked(self.data, range.start as usize..range.end as usize)
-    }
-
-    fn gather<T: DataType>(
-        &self,
-        column: Column,
-        pages: bytes::Bytes,
-        rows: &[usize],
-    ) -> Result<Vec<Option<T::T>>, ParquetError> {
-        let descriptor = SCHEMA.column(column as usize);
-        let chunk = ColumnChunkMetaData::builder(descriptor.clone())
-            .set_compression(Compression::ZSTD(ZstdLevel::default()))
-            .set_total_compressed_size(pages.len() as i64)
-            .build()?;
-        let pages = SerializedPageReader::new(Arc::new(pages), &chunk, self.index.rows, None)?;
-        let mut reader = ColumnReaderImpl::<T>::new(descriptor, Box::new(pages));
-
-        let mut gathered = Vec::with_capacity(rows.len());
-        let (mut levels, mut values, mut next) = (Vec::new(), Vec::new(), 0);
-        for run in rows.chunk_by(|row, later| later - row <= READ_GAP_MAX) {
-            let span = run[0]..run[run.len() - 1] + 1;
-            levels.clear();
-            let skipped = reader.skip_records(span.start - next)?;
-            let (read, ..) =
-                reader.read_records(span.len(), Some(&mut levels), None, &mut values)?;
-            next += skipped + read;
-            if next != span.end {
-                return Err(ParquetError::EOF(format!("column {} ends early", column.name())));
-            }
-            if values.len() == run.len() && run.len() == span.len() {
-                gathered.extend(values.drain(..).map(Some));
-                continue;
-            }
-            let (mut values, mut wanted) = (values.drain(..), run.iter().peekable());
-            for (index, row) in span.enumerate() {
-                // A column without nulls has no levels.
-                let value = if levels.get(index) == Some(&0) { None } else { values.next() };
-                if wanted.next_if_eq(&&row).is_some() {
-                    gathered.push(value);
-                }
-            }
-        }
-        Ok(gathered)
-    }
 }
-
-/// The values of one column in chosen rows.
-pub(crate) enum Cells {
-    Nulls,
-    Integers(Vec<Option<i64>>),
-    Texts(Vec<Option<ByteArray>>),
-}
-
-impl Cells {
-    /// Returns the value of the `index`th selected row.
-    #[inline]
-    pub(crate) fn get(&self, index: usize) -> Cell<'_> {
-        match self {
-            Self::Nulls => Cell::Null,
-            Self::Integers(values) => values[index].map_or(Cell::Null, Cell::Integer),
-            Self::Texts(texts) => {
-                texts[index].as_ref().map_or(Cell::Null, |it| Cell::Text(it.data()))
-            }
-        }
-    }
-}
-
-/// Rows at most this far apart are read in one call, together with the rows between them.
-const READ_GAP_MAX: usize = 16;

@@ -58,9 +58,74 @@ fn put_varint(mut value: u32, out: &mut Vec<u8>) {
     out.push(value as u8);
 }
 
+/// Decodes the first `count` numbers, which have `width` bits. Returns `None` if there are fewer.
+pub(super) fn decode(mut bytes: &[u8], width: u32, count: usize) -> Option<Vec<u32>> {
+    if width > u32::BITS {
+        return None;
+    }
+    let mut values = Vec::with_capacity(count);
+    while values.len() < count {
+        let header = take_varint(&mut bytes)? as usize;
+        let (length, left) = (header >> 1, count - values.len());
+        if header & 1 == 1 {
+            take_packed(&mut bytes, width, left.min(8 * length), &mut values)?;
+        } else {
+            let value = bytes.split_off(..width.div_ceil(8) as usize)?;
+            let value = value.iter().rev().fold(0_u32, |all, byte| all << 8 | u32::from(*byte));
+            values.extend(std::iter::repeat_n(value, left.min(length)));
+        }
+    }
+    Some(values)
+}
+
+fn take_packed(bytes: &mut &[u8], width: u32, count: usize, out: &mut Vec<u32>) -> Option<()> {
+    let (mut pending, mut bits) = (0_u64, 0_u32);
+    for _ in 0..count {
+        while bits < width {
+            (pending, bits) = (pending | u64::from(*bytes.split_off_first()?) << bits, bits + 8);
+        }
+        out.push((pending & ((1_u64 << width) - 1)) as u32);
+        (pending, bits) = (pending >> width, bits - width);
+    }
+    Some(())
+}
+
+fn take_varint(bytes: &mut &[u8]) -> Option<u32> {
+    let mut value = 0_u32;
+    for shift in (0..u32::BITS).step_by(7) {
+        let byte = *bytes.split_off_first()?;
+        value |= u32::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn every_prefix_round_trips_and_truncation_is_detected(
+            width in 1..=32_u32,
+            pairs in prop::collection::vec((any::<u32>(), 1..40_u32), 1..60),
+            cut in any::<prop::sample::Index>(),
+        ) {
+            let (mut runs, mut values, mut out) = (Runs::default(), Vec::new(), Vec::new());
+            for (value, count) in pairs {
+                runs.push(value >> (32 - width), count);
+                values.extend(std::iter::repeat_n(value >> (32 - width), count as usize));
+            }
+            runs.encode(width, &mut out);
+            let count = cut.index(values.len() + 1);
+            prop_assert_eq!(decode(&out, width, count), Some(values[..count].to_vec()));
+            let short = decode(&out[..cut.index(out.len())], width, values.len());
+            prop_assert!(short.is_none_or(|it| it == values));
+        }
+    }
 
     #[test]
     fn both_forms_are_those_of_the_specification() {

@@ -3,7 +3,11 @@
 use super::*;
 use crate::column::{Cell, Column, Scratch};
 use bytes::Bytes;
+use parquet::basic::{Compression, ZstdLevel};
+use parquet::data_type::{ByteArray, ByteArrayType, Int64Type};
+use parquet::file::properties::WriterProperties;
 use parquet::file::reader::{FileReader, SerializedFileReader};
+use parquet::file::writer::SerializedFileWriter;
 use parquet::record::Field;
 
 /// A record whose values change every `run` records. Each nullable column has its own pattern.
@@ -80,6 +84,61 @@ fn every_value_and_statistic_survives_packing_and_encoding() {
             }
         }
     }
+}
+
+#[test]
+fn any_rows_of_a_column_are_read_as_they_were_written() {
+    for (run, step) in [(1, 1), (1, 3), (7, 1_023), (40, 1_024), (1_024, 1_799)] {
+        let records: Vec<_> = (0..2_900).map(|n| varied(n, run)).collect();
+        let (site, rows) = (Site::new(), Vec::from_iter((1_100..2_900).step_by(step)));
+        let (stored, data) = site.books.open_file(site.seal(1, &records)).unwrap();
+        let read = stored.index.group(0, &data).records(&rows).unwrap();
+        assert!(read.iter().eq(rows.iter().map(|row| &records[*row])), "{run} {step}");
+    }
+}
+
+/// Early releases left the texts to Parquet's library, which may give up a dictionary midway.
+#[test]
+fn texts_are_read_as_parquets_own_writer_encodes_them() {
+    for (run, dictionary_bytes) in [(1, 1 << 20), (1, 2_000), (40, 1 << 20), (5_000, 1 << 20)] {
+        let records: Vec<_> = (0..2_500).map(|n| varied(n, run)).collect();
+        let mut read = Vec::new();
+        let file = written_by_the_library(&records, dictionary_bytes);
+        read_export(&file, &mut |record| read.push(record.clone())).unwrap();
+        assert_eq!(read, without_tags(&records));
+    }
+}
+
+fn written_by_the_library(records: &[BookRecord], dictionary_bytes: usize) -> std::fs::File {
+    let ours = SerializedFileReader::new(Bytes::from(file(1, records).encode())).unwrap();
+    let schema = ours.metadata().file_metadata().schema_descr().root_schema_ptr();
+    let properties = WriterProperties::builder()
+        .set_compression(Compression::ZSTD(ZstdLevel::default()))
+        .set_dictionary_page_size_limit(dictionary_bytes)
+        .set_data_page_row_count_limit(100)
+        .set_write_batch_size(100);
+    let (out, properties) = (tempfile::tempfile().unwrap(), properties.build().into());
+    let mut writer = SerializedFileWriter::new(out, schema, properties).unwrap();
+    let mut group = writer.next_row_group().unwrap();
+    for &column in Column::ALL {
+        let (mut levels, mut integers, mut texts) = (Vec::new(), Vec::new(), Vec::new());
+        let mut scratch = Scratch::default();
+        for record in records {
+            let cell = record.cell(column, &mut scratch);
+            levels.push(i16::from(cell != Cell::Null));
+            integers.extend(cell.integer::<i64>());
+            texts.extend(cell.text().map(ByteArray::from));
+        }
+        let levels = column.is_nullable().then_some(&levels[..]);
+        let mut to = group.next_column().unwrap().unwrap();
+        let written = match column.holds().is_integer() {
+            true => to.typed::<Int64Type>().write_batch(&integers, levels, None),
+            false => to.typed::<ByteArrayType>().write_batch(&texts, levels, None),
+        };
+        written.and_then(|_| to.close()).unwrap();
+    }
+    group.close().unwrap();
+    writer.into_inner().unwrap()
 }
 
 #[test]

@@ -79,6 +79,27 @@ fn parquet_and_json_are_streamed_and_hold_every_record() {
 }
 
 #[test]
+fn an_export_in_parquet_is_read_whole_or_not_at_all() {
+    let read = |bytes: &[u8]| {
+        let (mut file, mut records) = (tempfile::tempfile().unwrap(), Vec::new());
+        std::io::Write::write_all(&mut file, bytes).unwrap();
+        read_export(&file, &mut |record| records.push(record.clone())).map(|()| records)
+    };
+    let mut site = Site::new();
+    assert!(read(&site.export(Format::Parquet).unwrap()).unwrap().is_empty());
+
+    let mut records: Vec<_> = (0..34_000).map(|n| payment("M1", n, MIDNIGHT + n)).collect();
+    records.push(refund(&records[0], 1, MIDNIGHT + HOUR));
+    site.seal(1, &records[..100]);
+    site.live.growing.push(file(100, &records[100..]));
+    let bytes = site.export(Format::Parquet).unwrap();
+    assert!(read(&bytes).unwrap() == without_tags(&records));
+    for length in [0, 4, bytes.len() / 2, bytes.len() - 1] {
+        assert!(read(&bytes[..length]).is_err(), "{length}");
+    }
+}
+
+#[test]
 fn a_spreadsheet_that_splits_at_semicolons_or_tabs_finds_no_formula() {
     let site = Site::new();
     let (refund_reason, tags) = ("a;=1+1;b; c\t@d\n -e;\"+f", Tags::new([("store", "g;=2+2;")]));

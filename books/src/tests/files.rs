@@ -61,6 +61,41 @@ fn a_file_is_plain_parquet_with_sorted_row_groups_and_bloom_filters() {
 }
 
 #[test]
+fn after_one_search_each_account_reads_only_its_own_row_groups() {
+    const ACCOUNTS: u64 = 200;
+    let site = Site::new();
+    let record = |n: u64| BookRecord {
+        mch_id: mch(&format!("M{:03}", n % ACCOUNTS)),
+        account: Some(format!("{}/7/app", n % ACCOUNTS).into()),
+        ..payment("M1", n, MIDNIGHT + n)
+    };
+    let records: Vec<_> = (0..10 * ACCOUNTS).map(record).collect();
+    let name = site.seal(1, &records);
+    // Each of the 20 row groups has ten merchants.
+    let bytes = format::encode_in_groups(name, &chunk::pack(&records), 100);
+    fs::write(site.books.path(name), bytes).unwrap();
+    let of = |account: &str| Filter { account: Some(account.into()), ..Filter::default() };
+    let groups =
+        |filter: &Filter| site.view().runs(name.day, &search::Search::new(filter)).unwrap().len();
+    assert_eq!(groups(&of("0")), 20);
+    assert_eq!(site.view().all(&of("0")).unwrap().len(), 10);
+
+    let mut read = 0;
+    for account in 0..ACCOUNTS {
+        let filter = of(&format!("{account}{}", ["", "/7", "/7/app"][account as usize % 3]));
+        let expected = Vec::from_iter(records.iter().filter(|it| filter.matches(it)).cloned());
+        assert_eq!((expected.len(), site.view().all(&filter).unwrap()), (10, expected));
+        read += groups(&filter);
+    }
+    // A Bloom filter admits a few row groups in vain.
+    assert!((200..250).contains(&read), "{read}");
+
+    let moved = [BookRecord { account: Some("new".into()), ..record(0) }];
+    site.seal(1, &moved);
+    assert_eq!(site.view().all(&of("new")).unwrap(), moved, "the file was replaced");
+}
+
+#[test]
 fn a_card_payment_is_found_by_either_part_of_its_reference() {
     let (site, mut records) = (Site::new(), payments(0..3));
     for record in &mut records[1..] {

@@ -263,6 +263,10 @@ proptest! {
             let mut expected: Vec<_> = records.iter().filter(|it| model_matches(it, &parameters)).cloned().collect();
             expected.sort_by_key(|record| (record.at, record.transaction_id, record.ordinal));
             prop_assert_eq!(&sites[0].view().all(&query.filter).unwrap(), &expected);
+            let mut visited = Vec::new();
+            sites[0].view().each_without_tags(&query.filter, &mut |it| visited.push(it.clone())).unwrap();
+            visited.sort_by_key(BookRecord::position);
+            prop_assert_eq!(visited, without_tags(&expected));
             expected.reverse();
             prop_assert_eq!(listed, expected, "{:?}", parameters);
         }
