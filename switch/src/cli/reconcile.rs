@@ -212,7 +212,7 @@ impl Job<'_> {
     fn ledger(&self) -> Result<Box<dyn Ledger>, Failure> {
         let ledger: Box<dyn Ledger> = match (&self.args.dir, self.config) {
             (Some(dir), _) => Box::new(ledger::Directory::open(dir, now_ms())?),
-            (None, Some(config)) => Box::new(ledger::Site::new(config)?),
+            (None, Some(config)) => Box::new(ledger::Site::new(config, self.folder)?),
             (None, None) => unreachable!("only --dir does without a configuration"),
         };
         self.check_stored_accounts()?;

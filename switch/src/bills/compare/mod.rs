@@ -99,7 +99,7 @@ pub trait Ledger {
         None
     }
 
-    /// Calls `each` for every record that matches, in any order.
+    /// Calls `each` for every record that matches, in any order. Its tags may be missing.
     ///
     /// # Errors
     /// Not all records could be read.

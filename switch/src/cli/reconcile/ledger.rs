@@ -10,7 +10,6 @@ use crate::engine::Namespace;
 use books::{BookRecord, Books, Day, Filter, LiveState, Page, View};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 pub(super) const DIRECTORY_REMARK: &str = "A copy of the books lacks open and recent records. \
@@ -59,26 +58,38 @@ impl Ledger for Directory {
         if filter.wants_open() {
             return Ok(());
         }
-        for records in self.view.scan(filter) {
-            records.map_err(|error| error.to_string())?.iter().for_each(&mut *each);
-        }
-        Ok(())
+        self.view.each_without_tags(filter, each).map_err(|error| error.to_string())
     }
 }
 
-pub(super) struct Site(Client);
+pub(super) struct Site {
+    client: Client,
+    /// The folder of the bills. Exports go there too, because `/tmp` may be in memory.
+    folder: PathBuf,
+}
 
 impl Site {
-    pub(super) fn new(config: &Config) -> Result<Self, Failure> {
-        Client::new(config).map(Self).map_err(|error| Failure::new(Exit::Usage, error))
+    pub(super) fn new(config: &Config, folder: &Path) -> Result<Self, Failure> {
+        let client = Client::new(config).map_err(|error| Failure::new(Exit::Usage, error))?;
+        Ok(Self { client, folder: folder.to_owned() })
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        self.0.get(path).map_err(|error| error.to_string())
+        self.client.get(path).map_err(|error| error.to_string())
     }
 
     fn page(&self, query: &str) -> Result<Page, String> {
         self.get(&format!("/v1/books/lines?{query}"))
+    }
+
+    /// Downloads an export before reading it, because a Parquet file's index is at its end.
+    fn export(&self, query: &str, each: &mut dyn FnMut(&BookRecord)) -> Result<(), String> {
+        let mut file = tempfile::tempfile_in(&self.folder)
+            .map_err(|error| format!("{}: {error}", self.folder.display()))?;
+        let path = format!("/v1/books/export?format=parquet{query}");
+        self.client.download(&path, &mut file).map_err(|error| error.to_string())?;
+        books::read_export(&file, each)
+            .map_err(|error| format!("cannot read the site's export of the books: {error}"))
     }
 }
 
@@ -93,11 +104,11 @@ impl Ledger for Site {
 
     fn sent_rrn(&mut self, record: &BookRecord) -> Result<Option<String>, String> {
         let (mch, order) = (record.mch_id, percent_encode(record.out_trade_no.as_str()));
-        let story =
-            match self.0.get::<Explain>(&format!("/v1/story?mch={mch}&out_trade_no={order}")) {
-                Err(ClientError::Rejected { code, .. }) if code == "not_found" => return Ok(None),
-                response => response.map_err(|error| error.to_string())?.story,
-            };
+        let path = format!("/v1/story?mch={mch}&out_trade_no={order}");
+        let story = match self.client.get::<Explain>(&path) {
+            Err(ClientError::Rejected { code, .. }) if code == "not_found" => return Ok(None),
+            response => response.map_err(|error| error.to_string())?.story,
+        };
         let charges = story.attempts.into_iter().map(|it| (it.charge_no, it.card));
         let mut all = charges.chain(story.refunds.into_iter().map(|it| (it.refund_no, it.card)));
         let own = record.refund_no.or(record.charge_no);
@@ -106,7 +117,7 @@ impl Ledger for Site {
     }
 
     fn start_ms(&mut self) -> Option<u64> {
-        self.0.get::<BooksStart>("/v1/books/start").ok()?.start_ms
+        self.client.get::<BooksStart>("/v1/books/start").ok()?.start_ms
     }
 
     fn as_of(&mut self) -> Result<u64, String> {
@@ -127,14 +138,7 @@ impl Ledger for Site {
     ) -> Result<(), String> {
         let query = query(filter);
         if !filter.wants_open() && !filter.has_id() {
-            let mut records = JsonLines { rest: Vec::new(), each };
-            let path = format!("/v1/books/export?format=jsonl{query}");
-            self.0.download(&path, &mut records).map_err(|error| error.to_string())?;
-            return if records.rest.is_empty() {
-                Ok(())
-            } else {
-                Err("the site sent a truncated export of the books".into())
-            };
+            return self.export(&query, each);
         }
         let mut after = String::new();
         loop {
@@ -163,27 +167,4 @@ fn query(filter: &Filter) -> String {
         .into_iter()
         .filter_map(|(name, value)| Some(format!("&{name}={}", percent_encode(&value?))));
     given.collect()
-}
-
-/// Receives an export in pieces of any size, and calls `each` for every record.
-struct JsonLines<'a> {
-    /// The start of an incomplete line.
-    rest: Vec<u8>,
-    each: &'a mut dyn FnMut(&BookRecord),
-}
-
-impl Write for JsonLines<'_> {
-    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
-        self.rest.extend_from_slice(piece);
-        let whole = self.rest.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
-        for record in serde_json::Deserializer::from_slice(&self.rest[..whole]).into_iter() {
-            (self.each)(&record?);
-        }
-        self.rest.drain(..whole);
-        Ok(piece.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
