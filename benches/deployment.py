@@ -5,6 +5,8 @@ import contextlib
 import dataclasses
 import json
 import re
+import secrets
+import ssl
 import subprocess
 import tempfile
 import time
@@ -91,6 +93,16 @@ def wait_until(what: str, holds: Callable[[], bool]) -> None:
         time.sleep(0.1)
 
 
+def fetch(request: urllib.request.Request, *handlers: urllib.request.BaseHandler) -> Any:
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}), *handlers)
+    try:
+        with direct.open(request, timeout=60) as response:
+            return json.load(response)
+    except urllib.error.HTTPError as error:
+        error.add_note(error.read().decode())
+        raise
+
+
 class Cell:
     """A running cluster with its simulated services. It ends with `stack`."""
 
@@ -140,6 +152,27 @@ class Cell:
         self.start(f"loadgen channel --config {kind}.toml")
         return str(re.findall(r"account: ([\w/]+)", told)[0])
 
+    def restart(self, sections: str) -> None:
+        """Restarts the first site, with these lines appended to its configuration."""
+        config = self.folder / "site-1.toml"
+        config.write_text(f"{config.read_text()}\n{sections}")
+        config.chmod(0o600)  # They may have a secret.
+        self.sites[0].terminate()
+        self.sites[0].wait()
+        self.sites[0] = self.start("payswitch serve --config site-1.toml")
+        wait_until("the site", self.settled)
+
+    def enable_checkout(self) -> None:
+        """Serves the checkout and the portal without TLS, as behind a proxy."""
+        listen = f"127.0.0.1:{self.base + 5}"
+        for key in ("link.key", "portal.key"):
+            (self.folder / key).touch(0o600)
+            (self.folder / key).write_text(secrets.token_hex(32))
+        self.restart(
+            f"[checkout]\nlisten = '{listen}'\nurl = 'http://{listen}'\nlink_key = 'link.key'\n"
+            "portal_key = 'portal.key'\nproxies = ['127.0.0.1']\nconnections_max = 3072\n"
+        )
+
     def get(self, site: int, path: str) -> str | None:
         url = f"http://127.0.0.1:{self.base + 10 * (site - 1) + 2}{path}"
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -148,6 +181,22 @@ class Cell:
                 return str(answer.read().decode())
         except (urllib.error.URLError, OSError):
             return None
+
+    def admin(self, path: str) -> Any:
+        """Queries the first site as an operator."""
+        certs, tls = self.folder / "certs", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname = False
+        tls.load_verify_locations(certs / "ca.pem")
+        tls.load_cert_chain(certs / "admin.pem", certs / "admin.key")
+        url = f"https://127.0.0.1:{self.base + 3}{path}"
+        return fetch(urllib.request.Request(url), urllib.request.HTTPSHandler(context=tls))
+
+    def api(self, method: str, path: str, body: object = None) -> Any:
+        """Calls the HTTP API of a single site."""
+        token = (self.folder / "http.token").read_text().strip()
+        data, url = json.dumps(body).encode(), f"http://127.0.0.1:{self.base + 6}{path}"
+        headers = {"Authorization": f"Bearer {token}"}
+        return fetch(urllib.request.Request(url, data if body else None, headers, method=method))
 
     def fail(self, reason: str) -> NoReturn:
         output = (self.folder / "output").read_text(errors="replace")

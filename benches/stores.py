@@ -19,15 +19,7 @@ import time
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from deployment import (
-    PORT_BASE,
-    RELEASE,
-    Cell,
-    Setup,
-    peak_memory,
-    thread_times,
-    wait_until,
-)
+from deployment import PORT_BASE, RELEASE, Cell, Setup, peak_memory, thread_times
 from merchants import call, read_message
 
 POLL_S = 2.5
@@ -36,21 +28,6 @@ MERCHANTS = 200
 
 def merchant(store: int) -> str:
     return f"M{store % MERCHANTS + 1:06}"
-
-
-def restart_with_checkout(cell: Cell) -> None:
-    listen = f"127.0.0.1:{cell.base + 5}"
-    (cell.folder / "link.key").touch(0o600)
-    (cell.folder / "link.key").write_text(random.randbytes(32).hex())
-    with (cell.folder / "site-1.toml").open("a") as config:
-        config.write(
-            f"\n[checkout]\nlisten = '{listen}'\nurl = 'http://{listen}'\nlink_key = 'link.key'\n"
-            "proxies = ['127.0.0.1']\nconnections_max = 3072\n"
-        )
-    cell.sites[0].terminate()
-    cell.sites[0].wait()
-    cell.sites = [cell.start("payswitch serve --config site-1.toml")]
-    wait_until("the site", cell.settled)
 
 
 class Stores:
@@ -159,7 +136,7 @@ def main() -> None:
     setup = Setup(payswitch, loadgen, port_base=args.port_base, http="connections_max = 256")
     with contextlib.ExitStack() as stack:
         cell = Cell(setup, stack)
-        restart_with_checkout(cell)
+        cell.enable_checkout()
         asyncio.run(measure(Stores(cell, args.pages), args.rate, args.seconds))
 
 
