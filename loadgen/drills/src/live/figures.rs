@@ -34,10 +34,7 @@ pub(super) fn interruptions(
     trace: &[TraceEntry],
     end_ns: u64,
 ) -> (Vec<ShardOutage>, Vec<Interruption>) {
-    let paid = trace.iter().filter(|done| done.is_payable);
-    let mut times = Vec::from_iter(paid.map(|done| done.done_ns.saturating_sub(done.planned_ns)));
-    times.sort_unstable();
-    let min_ns = MARGIN_NS + 2 * times.get(times.len() / 2).unwrap_or(&0);
+    let min_ns = MARGIN_NS + 2 * usual_response_ns(trace);
     let mut pauses = Vec::new();
     for shard in BTreeSet::from_iter(trace.iter().map(|done| done.shard)) {
         let own = trace.iter().filter(|done| done.shard == shard);
@@ -61,6 +58,19 @@ pub(super) fn interruptions(
         }
     }
     (pauses.into_iter().map(|(window, _)| window).collect(), all)
+}
+
+/// The median response time, without the payments that waited through the longest pause. In a short
+/// drill they can be the majority, and would then hide that pause.
+fn usual_response_ns(trace: &[TraceEntry]) -> u64 {
+    let mut paid = Vec::from_iter(trace.iter().filter(|done| done.is_payable));
+    paid.sort_unstable_by_key(|done| done.done_ns);
+    let longest = paid.array_windows().max_by_key(|[a, b]| b.done_ns - a.done_ns);
+    let end_ns = longest.map_or(0, |[_, first]| first.done_ns);
+    paid.retain(|done| done.done_ns < end_ns || done.planned_ns >= end_ns);
+    let mut times = Vec::from_iter(paid.iter().map(|it| it.done_ns.saturating_sub(it.planned_ns)));
+    times.sort_unstable();
+    times.get(times.len() / 2).copied().unwrap_or(0)
 }
 
 /// Who led during a load that began at `start` and took `end_ms`, in order of time.
@@ -92,10 +102,17 @@ mod tests {
 
     /// Ten seconds with a payment every 10 ms for each of three shards. Each takes 30 ms.
     fn interrupted(fails: impl Fn(u16, u64) -> bool) -> Vec<(f64, f64, Vec<u16>, bool)> {
+        delayed(|ms| ms, fails)
+    }
+
+    fn delayed(
+        start_ms: impl Fn(u64) -> u64,
+        fails: impl Fn(u16, u64) -> bool,
+    ) -> Vec<(f64, f64, Vec<u16>, bool)> {
         let all = (0..3).flat_map(|shard| (0..1_000).map(move |n| (shard, n * 10)));
         let trace = Vec::from_iter(all.map(|(shard, ms)| TraceEntry {
             planned_ns: ms * 1_000_000,
-            done_ns: (ms + 30) * 1_000_000,
+            done_ns: (start_ms(ms) + 30) * 1_000_000,
             shard,
             payment: 0,
             method: Method::Wallet,
@@ -121,6 +138,12 @@ mod tests {
             (9_020.0, 10_000.0, vec![2], false),
         ];
         assert_eq!(found, expected);
+    }
+
+    #[test]
+    fn a_pause_counts_although_most_payments_waited_for_its_end() {
+        let found = delayed(|ms| if ms < 500 { ms } else { ms.max(9_500) }, |_, _| false);
+        assert_eq!(found, [(520.0, 9_530.0, vec![0, 1, 2], true)]);
     }
 
     #[test]
