@@ -45,11 +45,11 @@ impl Backoff {
     }
 
     /// Records a failed request. Returns whether the receiver seems to be down.
-    pub(super) fn on_failed(&mut self, mch_id: MchId, started: Instant) -> bool {
+    pub(super) fn on_failed(&mut self, mch_id: MchId, started: Instant, now: Instant) -> bool {
         self.failed.insert(mch_id);
         let Some(success) = self.last_success else { return true };
-        // If a much later request succeeded meanwhile, the receiver fails only on this event.
-        let accepts_other_events = success >= started + MARGIN;
+        // After a recent or a much later success, the receiver fails only on this event.
+        let accepts_other_events = success + MARGIN > now || success >= started + MARGIN;
         let accepts_other_merchants = self.accepted.has_other_than(mch_id)
             && (self.failed != MerchantSet::Several || success + MARGIN > started);
         !accepts_other_events && !accepts_other_merchants

@@ -278,7 +278,7 @@ impl<R> Queues<R> {
             is_queued = true;
         } else {
             queue.bypass.failed_merchant = Some(mch_id);
-            if queue.backoff.on_failed(mch_id, started) {
+            if queue.backoff.on_failed(mch_id, started, now) {
                 queue.is_slow = outcome.attempt.duration_ms >= SLOW_MS;
                 queue.bypass.is_stuck |= queue.is_slow && !queue.waiting.is_empty();
                 queue.pace = queue.pace.slowed();

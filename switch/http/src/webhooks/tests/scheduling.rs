@@ -110,6 +110,7 @@ fn busy_endpoints_that_hang_together_leave_capacity() {
 fn a_failure_slows_an_endpoint_and_a_pause_stops_it() {
     let mut fixture = Fixture::new();
     fixture.assert_full_speed();
+    fixture.now += SECOND * 2;
     fixture.add(HEALTHY_MERCHANT, 200..300);
     assert_eq!([(); 2].map(|()| fixture.round(DeliveryResult::Rejected)), [64, 1]);
     let job = fixture.start().remove(0);
@@ -174,6 +175,14 @@ fn a_shared_receiver_is_slowed_only_when_several_merchants_fail_without_a_recent
     deliver(&mut fixture);
     fixture.now += SECOND * 60;
     assert_eq!([1, 2].map(|merchant| failing_rounds(&mut fixture, merchant)), [[64, 64], [64, 1]]);
+}
+
+#[test]
+fn quick_failures_between_successes_slow_no_receiver() {
+    let (mut fixture, key) = (Fixture::new(), Key::File(0));
+    fixture.add_to(key, 1, 0..192);
+    let results = [DeliveryResult::Delivered, DeliveryResult::Rejected, DeliveryResult::Delivered];
+    assert_eq!(results.map(|it| fixture.round(it)), [64; 3]);
 }
 
 #[test]
