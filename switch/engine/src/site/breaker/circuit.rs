@@ -248,7 +248,9 @@ impl Breaker {
                 (trip.trial_in, self.trial_until_us) = (TRIAL_GAP, now_us + timeout_us);
             }
             Payment::LastResort => {
-                self.report.count_last_resort(trip.owner != Owner::Merchant || few_succeed);
+                let may_be_sites_fault = trip.owner != Owner::Merchant || few_succeed;
+                let lost_percent = self.lost.newest(RECENT_OUTCOMES).percent();
+                self.report.count_last_resort(may_be_sites_fault, lost_percent);
             }
         }
     }

@@ -60,10 +60,11 @@ impl Report {
         self.renewed_at_us = now_us;
     }
 
-    /// Notes a payment that had no better channel.
-    pub(super) fn count_last_resort(&mut self, may_be_sites_fault: bool) {
-        self.costs_sales =
-            may_be_sites_fault && (self.costs_sales || self.percent >= SERIOUS_PERCENT);
+    /// Notes a payment that had no better channel. Only lost charges are worth another leader: if
+    /// they are merely slow, the provider may queue, and a new leader would flood that queue.
+    pub(super) fn count_last_resort(&mut self, may_be_sites_fault: bool, lost_percent: u8) {
+        let is_serious = self.percent.min(lost_percent) >= SERIOUS_PERCENT;
+        self.costs_sales = may_be_sites_fault && (self.costs_sales || is_serious);
     }
 
     pub(super) fn recover(&mut self) {

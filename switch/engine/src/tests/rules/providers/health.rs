@@ -251,6 +251,23 @@ fn one_merchants_failures_move_a_leader_only_if_few_others_succeed() {
 }
 
 #[test]
+fn slow_charges_move_a_leader_only_once_they_are_lost() {
+    for (takes_s, reported) in [(14, 0), (16, 1)] {
+        let (world, mut open) = (&mut lone_wallet(), std::collections::VecDeque::new());
+        for _ in 0..40 {
+            world.out.sends.clear();
+            open.push_back(charge_of(world, 0, 0));
+            world.advance(SECOND);
+            if open.len() == takes_s {
+                let charge = open.pop_front().unwrap();
+                world.respond(&charge, if takes_s < 15 { Success } else { Declined });
+            }
+        }
+        assert_eq!(age(world), (90, reported), "{takes_s} s");
+    }
+}
+
+#[test]
 fn a_report_expires_ever_later_until_a_recovery() {
     let world = &mut lone_wallet();
     for (successes, lasts_s) in [(0, 30), (0, 120), (0, 600), (0, 600), (20, 2), (0, 30)] {
