@@ -34,6 +34,8 @@ pub struct Send {
 pub enum Priority {
     /// Requests that resolve money in doubt, or undo a charge.
     Urgent,
+    /// The same for a charge that stays in doubt, while no payer is busy. An outage leaves many.
+    Recovery,
     /// Charges, and requests that may compete with them on equal terms.
     Normal,
     /// Requests that can wait. A busy link returns them as [`crate::Evidence::Throttled`].

@@ -5,7 +5,7 @@ use super::priority_queues::PriorityQueues;
 use crate::channel::ProviderReply;
 use crate::engine::input::{Evidence, Obstacle, Operation, query_wait_max_us};
 use crate::engine::output::{Priority, Send};
-use crate::link::provider_limit::Outcome;
+use crate::link::provider_limit::{OpenMax, Outcome};
 use crate::link::send_by::SendBy;
 use protocol::channel::ChannelStatus;
 use protocol::id::MchId;
@@ -87,7 +87,7 @@ pub(super) struct Queue {
     /// The engine's timeout, which includes a request's wait in this queue.
     reply_timeout: Duration,
     /// The connections in use, by [`Priority`].
-    busy: [Cell<usize>; 3],
+    busy: [Cell<usize>; 4],
     arrived: Notify,
     non_empty: Notify,
 }
@@ -123,7 +123,8 @@ impl Queue {
         let is_query = job.send.operation.operation == Operation::Query;
         // Urgent requests share a queue with queries. If they could wait longer than a query may,
         // the queries behind them would always expire unsent.
-        if is_query || job.send.priority == Priority::Urgent && !job.is_charge() {
+        let is_urgent = matches!(job.send.priority, Priority::Urgent | Priority::Recovery);
+        if is_query || is_urgent && !job.is_charge() {
             job.sign_by = job.sign_by.min(SendBy::of(&job.send, self.reply_timeout / 5));
         }
         // Give up a query before the engine's timeout. The engine may reverse a charge whose query
@@ -165,14 +166,15 @@ impl Queue {
         self.busy.iter().map(Cell::get).sum()
     }
 
-    /// Takes the next request, unless `open_max` requests are already open at the provider.
-    pub(super) fn pop(&self, open_max: Option<u32>) -> Option<Running<'_>> {
-        if open_max.is_some_and(|max| self.busy() >= max as usize) {
+    /// Takes the next request that `open_max` lets start.
+    pub(super) fn pop(&self, open_max: OpenMax) -> Option<Running<'_>> {
+        if open_max.all.is_some_and(|max| self.busy() >= max as usize) {
             return None;
         }
         let mut waiting = self.waiting.borrow_mut();
-        waiting.is_even = open_max.is_some_and(|max| (max as usize) < self.connections);
-        let job = waiting.pop(|class| self.may_start(class), |job| job.sign_by.has_passed())?;
+        waiting.is_even = open_max.all.is_some_and(|max| (max as usize) < self.connections);
+        let may_start = |class| self.may_start(class, open_max);
+        let job = waiting.pop(may_start, |job| job.sign_by.has_passed())?;
         let busy = &self.busy[job.send.priority as usize];
         busy.update(|count| count + 1);
         // One freed connection may allow requests of two classes to start.
@@ -184,10 +186,12 @@ impl Queue {
 
     /// Whether a request of this priority may take a connection. A running request cannot be
     /// interrupted, so lower priorities leave some connections free for urgent ones.
-    fn may_start(&self, priority: Priority) -> bool {
-        let ([urgent, normal, bulk], all) = (self.busy.each_ref().map(Cell::get), self.connections);
+    fn may_start(&self, priority: Priority, open_max: OpenMax) -> bool {
+        let [urgent, recovery, normal, bulk] = self.busy.each_ref().map(Cell::get);
+        let (urgent, all) = (urgent + recovery, self.connections);
         match priority {
             Priority::Urgent => true,
+            Priority::Recovery => open_max.allows_recovery(self.busy(), recovery),
             Priority::Normal => normal < all - all / 4,
             Priority::Bulk => bulk < (all.saturating_sub(urgent + normal) / 2).max(all / 10).max(1),
         }

@@ -21,6 +21,7 @@ use crate::engine::KeyVerdicts;
 use crate::engine::input::{Evidence, Operation, OperationId};
 use crate::engine::output::{Payer, Priority, ProviderRequest, Send};
 use crate::engine::payer::PayerDetails;
+use crate::link::provider_limit::OpenMax;
 use crate::link::send_by::SendBy;
 use crate::link::send_by::testing::{Machine, set_virtual_time};
 use crate::metrics::provider::ProviderState;
@@ -575,7 +576,7 @@ fn merchants_take_turns_for_a_connection() {
         let send = request(Priority::Normal, Operation::Charge, sequence, merchant);
         queue.push(super::queue::Job::new(send, SendBy::after(Duration::from_secs(600))));
     };
-    let pop = || queue.pop(None).map(|job| job.send.operation.sequence);
+    let pop = || queue.pop(OpenMax::default()).map(|job| job.send.operation.sequence);
     (1..=6).for_each(|sequence| push(sequence, "busy"));
     assert_eq!(pop(), Some(1));
     [(10, "a"), (20, "b"), (11, "a")].into_iter().for_each(|(at, merchant)| push(at, merchant));
@@ -700,7 +701,7 @@ fn charges_leave_a_quarter_of_the_connections_to_urgent_requests() {
             let until = SendBy::after(Duration::from_secs(600));
             queue.push(super::queue::Job::new(request(priority, operation, sequence, "m"), until));
         }
-        Vec::from_iter(std::iter::from_fn(|| queue.pop(None)))
+        Vec::from_iter(std::iter::from_fn(|| queue.pop(OpenMax::default())))
     };
     let charges = start(Priority::Normal, Operation::Charge);
     assert_eq!(charges.len(), 6);
@@ -716,9 +717,29 @@ fn charges_and_recovery_share_the_providers_limit() {
         let until = SendBy::after(Duration::from_secs(600));
         queue.push(super::queue::Job::new(request(priority, Operation::Query, 1, "m"), until));
     }
-    let open = Vec::from_iter(std::iter::from_fn(|| queue.pop(Some(10))));
+    let open =
+        Vec::from_iter(std::iter::from_fn(|| queue.pop(OpenMax { all: Some(10), tight: None })));
     let count = |class| open.iter().filter(|it| it.send.priority == class).count();
     assert_eq!(classes.map(count), [4, 5, 1]);
+}
+
+#[test]
+fn charges_in_doubt_wait_for_their_own_limit_and_hold_up_nothing_else() {
+    let queue = super::queue::Queue::new(2_048, Duration::from_secs(600));
+    let classes = [Priority::Recovery, Priority::Urgent, Priority::Normal];
+    set_virtual_time(0);
+    for priority in classes.repeat(20) {
+        let until = SendBy::after(Duration::from_secs(600));
+        queue.push(super::queue::Job::new(request(priority, Operation::Query, 1, "m"), until));
+    }
+    let pop = || queue.pop(OpenMax { all: None, tight: Some(12) });
+    let open = Vec::from_iter(std::iter::from_fn(pop));
+    let count = |class| open.iter().filter(|it| it.send.priority == class).count();
+    assert_eq!(classes.map(count), [4, 20, 20]);
+    let others = Vec::from_iter(open.into_iter().filter(|it| it.send.priority != classes[0]));
+    assert_eq!(Vec::from_iter(std::iter::from_fn(pop)).len(), 3);
+    drop(others);
+    assert_eq!(Vec::from_iter(std::iter::from_fn(pop)).len(), 12);
 }
 
 #[test]
@@ -728,7 +749,10 @@ fn a_query_must_be_sent_before_the_engine_times_it_out() {
         let queue = super::queue::Queue::new(8, timeout);
         let send = Send { since_us: 0, ..request(Priority::Urgent, Operation::Query, 1, "m") };
         queue.push(super::queue::Job::new(send, SendBy::after(Duration::from_millis(3_500))));
-        assert!(queue.pop(None).unwrap().until < SendBy::after(timeout), "{timeout:?}");
+        assert!(
+            queue.pop(OpenMax::default()).unwrap().until < SendBy::after(timeout),
+            "{timeout:?}"
+        );
     }
 }
 

@@ -21,6 +21,10 @@
 //! state is Tight, there is no limit while that charge is fast or the samples are incomplete. A
 //! fixed budget replaces both, and is Tight whenever its limit is reached.
 //!
+//! *Recoveries* are the further queries and reversals of charges that stay in doubt. They get the
+//! tight budget in every state, unless the typical charge is known to be fast. After an outage, they
+//! would otherwise fill the queue before any response has been slow.
+//!
 //! Times in `f32` are fractions of the channel's timeout.
 
 mod samples;
@@ -74,6 +78,22 @@ pub(super) struct Request {
     pub(super) is_charge: bool,
     /// The count of responses when it began.
     responses: u32,
+}
+
+/// How many requests may be open. `None` is no limit.
+#[derive(Clone, Copy, Default)]
+pub(super) struct OpenMax {
+    pub(super) all: Option<u32>,
+    /// The limit by the tight budget.
+    pub(super) tight: Option<u32>,
+}
+
+impl OpenMax {
+    /// Whether a recovery may start, if `recoveries` of the `open` requests are such. A few always
+    /// may, because a slow provider's charges alone exceed the tight limit.
+    pub(super) fn allows_recovery(self, open: usize, recoveries: usize) -> bool {
+        recoveries < HEADROOM as usize || self.tight.is_none_or(|max| open < max as usize)
+    }
 }
 
 #[derive(Default)]
@@ -179,9 +199,14 @@ impl ProviderLimit {
         }
     }
 
-    /// Returns how many requests may be open, or `None` if there is no limit.
-    pub(super) fn open_max(&self) -> Option<u32> {
-        self.limit.map(|it| it as u32)
+    pub(super) fn open_max(&self) -> OpenMax {
+        let [is_delayed, ..] = self.charges.majorities();
+        let budget = self.fixed.unwrap_or(self.tight);
+        let tight = (budget > 0.0 && (is_delayed || !self.charges.is_complete())).then(|| {
+            let per_second = self.requests.mean_per_second(self.timeout_us);
+            (HEADROOM + per_second * self.timeout_us as f32 / 1e6 * budget) as u32
+        });
+        OpenMax { all: self.limit.map(|it| it as u32), tight }
     }
 
     /// Returns the capacity for admission control, if a new charge may wait `wait_s` seconds, and
@@ -193,7 +218,10 @@ impl ProviderLimit {
         }
         self.update(rate, now_us);
         let is_tight = now_us < self.tight_until_us;
-        let limit = self.open_max().filter(|_| is_tight || now_us < self.reached_until_us)?;
+        let limit = self
+            .limit
+            .map(|it| it as u32)
+            .filter(|_| is_tight || now_us < self.reached_until_us)?;
         let slots = limit.saturating_add((rate.max(1.0) * wait_s * CHARGES_SHARE).ceil() as u32);
         let is_silent = self.fraction(now_us - self.responded_us) > SLOW;
         let per_second = if is_silent { 0 } else { rate.max(1.0).round() as u32 };

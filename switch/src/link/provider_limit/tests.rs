@@ -62,14 +62,14 @@ impl Sender {
 fn convoys_do_not_overstate_the_rate() {
     let mut sender = Sender::new(Some(2_000));
     (0..900).for_each(|at| _ = sender.step((at % 75 < 25).then_some((true, 7_500))));
-    assert!(sender.limit.open_max().unwrap() <= 12, "{:?}", sender.limit.open_max());
+    assert!(sender.limit.open_max().all.unwrap() <= 12, "{:?}", sender.limit.open_max().all);
 }
 
 /// The limit after a minute of ten charges a second.
 fn limit_at(budget_ms: Option<u64>, response_ms: u64) -> Option<u32> {
     let mut sender = Sender::new(budget_ms);
     sender.run(60, |_| (true, response_ms));
-    sender.limit.open_max()
+    sender.limit.open_max().all
 }
 
 #[test]
@@ -143,7 +143,7 @@ fn the_limit_soon_follows_a_queue_that_has_slowed_down() {
     sender.run(30, |_| (true, 300));
     // The provider completes two of the ten requests a second.
     sender.run(11, |ms| (true, 300 + (ms - 30_000) * 4));
-    assert!(sender.limit.open_max().unwrap() < 70, "{:?}", sender.limit.open_max());
+    assert!(sender.limit.open_max().all.unwrap() < 70, "{:?}", sender.limit.open_max().all);
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn a_batch_of_responses_does_not_raise_a_later_limit() {
     // The first ten responses arrive together.
     sender.run(1, |ms| (true, 1_000 - ms));
     sender.run(10, |_| (true, 3_000));
-    assert!(sender.limit.open_max().unwrap() <= 150, "{:?}", sender.limit.open_max());
+    assert!(sender.limit.open_max().all.unwrap() <= 150, "{:?}", sender.limit.open_max().all);
 }
 
 #[test]
@@ -162,9 +162,9 @@ fn an_outage_does_not_tighten_the_limit_and_one_timely_response_ends_it() {
     assert_eq!(reported.last().unwrap().provider_rate.map(|it| it.per_second), Some(0));
     assert!(!sender.is_tight());
     sender.run(3, |_| (true, 3_000));
-    assert_eq!(sender.limit.open_max(), Some(3));
+    assert_eq!(sender.limit.open_max().all, Some(3));
     sender.step(None);
-    assert_eq!(sender.limit.open_max(), None);
+    assert_eq!(sender.limit.open_max().all, None);
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn tight_lasts_while_it_is_reached_and_works() {
     sender.run(200, |_| (true, 3_300));
     assert!(sender.is_tight());
     sender.run(100, |_| (true, 300));
-    assert_eq!(sender.limit.open_max(), None);
+    assert_eq!(sender.limit.open_max().all, None);
 }
 
 /// Enters Tight at ten charges a second, and then sends one a second, which takes `response_ms`.
@@ -197,7 +197,7 @@ fn thinned_in_tight(seconds: u64, response_ms: u64) -> Sender {
 
 #[test]
 fn tight_keeps_three_quarters_of_the_earlier_rate_unless_requests_time_out() {
-    let limit = |seconds, response_ms| thinned_in_tight(seconds, response_ms).limit.open_max();
+    let limit = |seconds, response_ms| thinned_in_tight(seconds, response_ms).limit.open_max().all;
     let floor = Some(3 + 3 * 10 * 3 / 4);
     assert_eq!([limit(31, 8_000), limit(70, 8_000)], [floor; 2]);
     assert!((Some(3)..floor).contains(&limit(29, 8_000)), "a queue would still be draining");
@@ -209,14 +209,14 @@ fn timeouts_while_a_queue_drains_do_not_drop_the_floor() {
     let mut sender = thinned_in_tight(0, 0);
     (0..100).for_each(|at| _ = sender.step((at % 5 == 0).then_some((true, TIMEOUT_MS))));
     (100..310).for_each(|at| _ = sender.step((at >= 220 && at % 2 == 0).then_some((true, 3_000))));
-    assert_eq!(sender.limit.open_max(), Some(3 + 3 * 10 * 3 / 4));
+    assert_eq!(sender.limit.open_max().all, Some(3 + 3 * 10 * 3 / 4));
 }
 
 #[test]
 fn the_floor_ends_with_tight() {
     let sender = thinned_in_tight(120, 8_000);
     assert!(!sender.is_tight());
-    assert_eq!(sender.limit.open_max(), Some(3 + 13));
+    assert_eq!(sender.limit.open_max().all, Some(3 + 13));
 }
 
 #[test]

@@ -208,14 +208,23 @@ impl Engine {
             open.requests.pending() == Some(Operation::Charge)
                 || open.is_extra_query && (open.is_unpaid || self.unpaid_offer(open).is_some())
         });
+        let is_recovery = open.is_some_and(|open| self.stays_in_doubt(open));
         let (Some(lane), Some((open, backlog))) = (lane, self.with_backlog(case)) else {
-            return if is_normal { Priority::Normal } else { Priority::Urgent };
+            let urgent = if is_recovery { Priority::Recovery } else { Priority::Urgent };
+            return if is_normal { Priority::Normal } else { urgent };
         };
         // A charge that is resent to an idempotent channel is never bulk work.
         let is_bulk = is_bulk && !is_normal;
         open.bulk.slot = Some(Slot { lane, is_bulk, due_us });
         backlog.start(lane, is_bulk);
         if is_bulk { Priority::Bulk } else { Priority::Normal }
+    }
+
+    /// Whether a first request has left a charge in doubt, and no payer is known to be busy with it.
+    fn stays_in_doubt(&self, open: &Case) -> bool {
+        let Subject::Attempt(sequence) = open.subject else { return false };
+        let is_awaiting = self.state.orders[sequence].attempt.state == AttemptState::Awaiting;
+        open.step > 0 && open.unconfirmed_us == 0 && !is_awaiting
     }
 
     /// Frees the capacity of a case's request that is no longer in flight.

@@ -9,8 +9,8 @@ use super::*;
 use crate::input::{Input, PayInput, RefundInput};
 use crate::merchant::Merchant;
 use crate::output::Priority;
-use crate::output::Priority::{Bulk, Normal, Urgent};
-use protocol::channel::ChannelStatus::{NotFound, Pending, Success};
+use crate::output::Priority::{Bulk, Normal, Recovery, Urgent};
+use protocol::channel::ChannelStatus::{NotFound, Pending, Success, Unavailable};
 use protocol::channel::order_digest;
 use protocol::code::{OrderState, RefundState};
 use protocol::id::MchId;
@@ -83,6 +83,17 @@ fn each_request_has_the_priority_of_its_purpose() {
     world.run_until_idle();
     let reversal = world.sent(Operation::FollowUp);
     assert_eq!([query, confirming, reversal].map(|it| it.priority), [Urgent; 3]);
+
+    for (detail, later) in [(Evidence::PROVIDER_ERROR, Recovery), (Evidence::FOUND, Urgent)] {
+        let world = &mut world_with(vec![provider(1)]);
+        in_doubt(world, "a");
+        let queries = [(); 3].map(|()| {
+            let query = next(world, Operation::Query);
+            world.respond_as(query.operation, &query, Unavailable, detail);
+            query.priority
+        });
+        assert_eq!(queries, [Urgent, later, later]);
+    }
 
     let world = &mut world_with(vec![orders(1)]);
     unpaid(world, "closed", 600);

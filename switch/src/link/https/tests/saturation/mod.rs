@@ -405,6 +405,35 @@ fn the_cancellations_of_a_busy_wallets_outage_end_after_it() {
     assert_eq!(count(sales, &INCIDENT, |it| it.is_lost && !it.is_final), 0.0);
 }
 
+#[test]
+fn the_queries_of_an_outage_do_not_fill_the_queue_after_it() {
+    let mut misses = Misses::default();
+    for sites in [1, 3] {
+        let calm = Scenario::queueing(Kind::Wallet, sites, 20.0, 0.0);
+        let scenario = Scenario { outage: 30.0..90.0, rates: (10.0, 10.0), ..calm };
+        misses.score(&format!("{sites} sites"), [95], |seed| {
+            let (sales, scored) = (&run(&scenario, seed), &(100.0..INCIDENT.end));
+            [count(sales, scored, paid_within(10.0)) / count(sales, scored, |_| true)]
+        });
+    }
+    misses.assert_none();
+}
+
+#[test]
+fn a_slow_wallet_that_loses_responses_has_no_paid_barcode_reversed_or_left_in_doubt() {
+    for seconds in [6.0, 9.0] {
+        let scenario = Scenario {
+            lost_percent: 10,
+            work_time: |_, random| log_normal(1.0, 0.1, random),
+            slowness: vec![(30.0, 0.4), (31.0, seconds)],
+            rates: (5.0, 5.0),
+            ..Scenario::queueing(Kind::Wallet, 1, 0.0, 0.0)
+        };
+        let is_unpaid = |it: &Sale| it.is_charged && it.paid_after_s.is_none();
+        assert_eq!(count(&run(&scenario, 0), &INCIDENT, is_unpaid), 0.0, "{seconds} s");
+    }
+}
+
 mod long {
     use super::*;
 

@@ -40,7 +40,7 @@ pub(super) struct Sale {
     pub(super) is_lost: bool,
     /// Whether the provider would decline it.
     pub(super) is_declined: bool,
-    is_charged: bool,
+    pub(super) is_charged: bool,
     is_reversed: bool,
 }
 
