@@ -13,17 +13,22 @@ use crate::checkout::amount::SYMBOLS;
 use crate::hex;
 use aws_lc_rs::digest::{Context, SHA256};
 use axum::Router;
+use axum::http::HeaderMap;
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE,
+    REFERRER_POLICY, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
+use bytes::Bytes;
+use flate2::{Compression, bufread::GzEncoder};
 use protocol::message::WithoutH5;
 use protocol::money::Currency;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::LazyLock;
+use std::io::Read;
+use std::sync::{Arc, LazyLock};
 use switch_channel::brands;
 
 /// A file's name and content.
@@ -127,11 +132,34 @@ impl Assets {
             let headers = [
                 (CONTENT_TYPE, content_type(name)),
                 (CACHE_CONTROL, caching),
+                (VARY, "accept-encoding"),
                 (X_CONTENT_TYPE_OPTIONS, "nosniff"),
             ];
-            router.route(&format!("{folder}/{name}"), get(move || ready((headers, content))))
+            let gzipped = Arc::new(LazyLock::new(move || gzip(content)));
+            let respond = move |request: HeaderMap| {
+                ready(match accepts_gzip(&request) {
+                    true => {
+                        (headers, [(CONTENT_ENCODING, "gzip")], (**gzipped).clone()).into_response()
+                    }
+                    false => (headers, content).into_response(),
+                })
+            };
+            router.route(&format!("{folder}/{name}"), get(respond))
         })
     }
+}
+
+/// A client that gives gzip a weight, which may be zero, gets the plain file.
+fn accepts_gzip(request: &HeaderMap) -> bool {
+    let codings = request.get(ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
+    codings.is_some_and(|all| all.split(',').any(|it| it.trim() == "gzip"))
+}
+
+fn gzip(content: &str) -> Bytes {
+    let mut gzipped = Vec::new();
+    let mut encoder = GzEncoder::new(content.as_bytes(), Compression::default());
+    encoder.read_to_end(&mut gzipped).expect("memory can always be read");
+    gzipped.into()
 }
 
 fn content_type(name: &str) -> &'static str {

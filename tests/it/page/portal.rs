@@ -205,6 +205,8 @@ fn today_has_the_sums(shop: &mut Shop) {
     let all_cached =
         format!("(all => all.length > 20 && all.every(it => !it.transferSize))({files})");
     assert_eq!(shop.page.value(&all_cached), true);
+    let is_gzipped = format!("{files}.some(it => it.encodedBodySize < it.decodedBodySize / 2)");
+    assert_eq!(shop.page.value(&is_gzipped), true);
     shop.page.value(SPY);
 }
 
