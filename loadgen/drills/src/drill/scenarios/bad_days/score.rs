@@ -184,12 +184,8 @@ impl Score {
         let mut goals = Vec::new();
         // A known miss bounds the score, which is that of `afterwards` if no sale was possible before.
         let later_floor = scenario.floor().filter(|_| during.possible == 0);
-        // The recovery from a queue without a budget is shown, but varies too much for a goal.
-        let is_unknown_queue = matches!(scenario.incident, [(.., Limit::Workers(_))])
-            && scenario.budget_ms.is_none()
-            && scenario.floor().is_some();
         let periods = [("", during, scenario.floor()), (" afterwards", afterwards, later_floor)];
-        for (when, count, floor) in periods.into_iter().take(if is_unknown_queue { 1 } else { 2 }) {
+        for (when, count, floor) in periods {
             let Count { possible, needed, completed, .. } = count;
             let target = floor.map(|_| format!(", target {needed}")).unwrap_or_default();
             let what = format!("sales{when} ({possible} possible{target})");
