@@ -53,7 +53,9 @@ FEES = f"[[fees]]\nservice = 'wechatpay'\naccount = '%s'\nfrom = '{DAY}'\npercen
 CSV_BILL = f"[[bills]]\nname = 'own'\nchannels = [1]\ncurrencies = ['CNY']\nfrom = '{DAY}'\n"
 JOIN = """
 import duckdb
-print(duckdb.connect(config={"autoinstall_known_extensions": False}).sql('''
+database = duckdb.connect(config={"autoinstall_known_extensions": False})
+database.sql("set enable_progress_bar = false")
+print(database.sql('''
     select count(*) from read_csv('books.csv', types = {channel_ref: 'varchar'}) books
     full join read_csv('bill.csv', types = {reference: 'varchar'}) bill on channel_ref = reference
     where books.moved is distinct from bill.amount''').fetchall()[0][0])
@@ -198,8 +200,12 @@ class Bench:
         def search() -> set[str]:
             # A full page would end the search early.
             path, ends = f"/v1/books/lines?id_suffix={ID_END}&limit=1000", set[str]()
-            while not stop.is_set():
-                ends |= {it["channel_ref"][-4:] for it in site.admin(path)["lines"]}
+            after = ""
+            while after or not stop.is_set():
+                page = site.admin(path + after)
+                ends |= {it["channel_ref"][-4:] for it in page["lines"]}
+                goes_on = "next" in page and not (ends and stop.is_set())
+                after = f"&after={page['next']}" if goes_on else ""
             return ends
 
         yield "A shop's totals of a day", median()
