@@ -732,14 +732,14 @@ fn charges_in_doubt_wait_for_their_own_limit_and_hold_up_nothing_else() {
         let until = SendBy::after(Duration::from_secs(600));
         queue.push(super::queue::Job::new(request(priority, Operation::Query, 1, "m"), until));
     }
-    let pop = || queue.pop(OpenMax { all: None, tight: Some(12) });
+    let pop = || queue.pop(OpenMax { all: None, tight: Some(7) });
     let open = Vec::from_iter(std::iter::from_fn(pop));
     let count = |class| open.iter().filter(|it| it.send.priority == class).count();
-    assert_eq!(classes.map(count), [4, 20, 20]);
+    assert_eq!(classes.map(count), [6, 20, 20]);
     let others = Vec::from_iter(open.into_iter().filter(|it| it.send.priority != classes[0]));
-    assert_eq!(Vec::from_iter(std::iter::from_fn(pop)).len(), 3);
+    assert_eq!(Vec::from_iter(std::iter::from_fn(pop)).len(), 6);
     drop(others);
-    assert_eq!(Vec::from_iter(std::iter::from_fn(pop)).len(), 12);
+    assert_eq!(Vec::from_iter(std::iter::from_fn(pop)).len(), 7);
 }
 
 #[test]

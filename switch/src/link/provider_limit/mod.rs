@@ -92,7 +92,7 @@ impl OpenMax {
     /// Whether a recovery may start, if `recoveries` of the `open` requests are such. A few always
     /// may, because a slow provider's charges alone exceed the tight limit.
     pub(super) fn allows_recovery(self, open: usize, recoveries: usize) -> bool {
-        recoveries < HEADROOM as usize || self.tight.is_none_or(|max| open < max as usize)
+        recoveries < 2 * HEADROOM as usize || self.tight.is_none_or(|max| open < max as usize)
     }
 }
 
