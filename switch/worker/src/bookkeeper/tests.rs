@@ -428,6 +428,33 @@ fn records_that_a_restored_log_lacks_are_set_aside_despite_crashes() {
 }
 
 #[test]
+fn lost_records_with_an_unknown_seal_stop_the_books_until_its_key_is_added() {
+    let cluster = Cluster::new(1);
+    let (kept, gone) = until_first_record(&cluster);
+    let mut first = Scene::new(&cluster);
+    first.commit(&kept);
+    first.commit(&[gone]);
+    first.book_all();
+    let (copy, records) = (first.books(), first.records());
+    let name = copy.files(records[0].day()).unwrap()[0].name;
+    let end = books::ChainPosition { last_block: first.base.index, value: first.base.chain };
+    let unknown = books::ReceiptKey::from_seed([7; 32]);
+    copy.seal(&copy.read(name).unwrap(), end, &unknown).unwrap();
+
+    let mut restored = Scene::with_books_of(&cluster, &first);
+    restored.commit(&kept);
+    let why = restored.book(u64::MAX).unwrap_err().to_string();
+    for part in [name.to_string().as_str(), "the log has lost", "receipt-keys.json"] {
+        assert!(why.contains(part), "{why}");
+    }
+    assert_eq!(restored.records(), records);
+
+    copy.register_key(&unknown).unwrap();
+    restored.book_all();
+    assert_eq!((restored.records(), lost(&restored)), (Vec::new(), records));
+}
+
+#[test]
 fn books_with_a_lost_damaged_or_old_state_keep_their_records_and_get_the_rest() {
     let cluster = Cluster::new(1);
     for seed in 0..6 {
