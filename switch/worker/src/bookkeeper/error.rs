@@ -18,6 +18,11 @@ pub(super) enum Error {
     Io { path: PathBuf, source: io::Error },
     #[error(transparent)]
     Books(#[from] books::Error),
+    #[error(
+        "cannot set aside the records that the log has lost: {0}. Put back an intact file and \
+         seal, or add a missing key to receipt-keys.json; see \"Books stopped\" in the runbook"
+    )]
+    Unverified(books::Error),
     #[error("another process keeps books in {}: each site needs a books.dir of its own", .0.display())]
     Locked(PathBuf),
     #[error("{} belongs to another cluster: give this site another books.dir", .0.display())]

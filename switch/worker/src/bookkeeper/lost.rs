@@ -43,7 +43,10 @@ pub(super) fn remove_lost(
     // After a crash, this runs again with the same `booked`, so a repeat has the same label.
     let label = format!("s{shard:03}-{booked:012}");
     let scope = LossScope { shard, since, label: &label, chain };
-    let lines = site.books.move_lost(&scope, is_lost, site.view.receipt_key())?;
+    let lines = match site.books.move_lost(&scope, is_lost, site.view.receipt_key()) {
+        Err(error @ books::Error::Damaged { .. }) => return Err(Error::Unverified(error)),
+        moved => moved?,
+    };
     failed.into_inner()?;
     site.update_lost_alarm();
     error!(

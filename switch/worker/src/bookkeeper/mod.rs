@@ -198,9 +198,8 @@ fn supervise(view: &View, open: &dyn Fn(u64) -> Result<Keeper, Error>) -> Option
             Ok(Err(error)) => error.to_string(),
             Err(_) => "the books' thread panicked, which is a bug in payswitch".to_owned(),
         };
-        if view.metrics().stopped().as_ref() != Some(&why) {
-            error!("books: stopped, will retry: {why}");
-        }
+        // Each start may repeat its warnings, which would bury a cause that was logged only once.
+        error!("books: stopped, will retry: {why}");
         view.disable_queries(why);
         thread::park_timeout(pause);
         pause = (pause * 2).min(RETRY_MAX);
