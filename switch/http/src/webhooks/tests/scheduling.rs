@@ -54,6 +54,21 @@ impl Fixture {
         self.add_to(Key::Stored(event(merchant, 0).event.mch_id), merchant, ids)
     }
 
+    fn wait(&mut self, duration: Duration) {
+        self.now += duration;
+        self.queues.tick(self.now);
+    }
+
+    /// Queues the event of a sale or a refund. Its time is also its ID.
+    fn add_at(&mut self, key: Key, merchant: u64, at_ms: u64, is_refund: bool) {
+        let mut full = event(merchant, at_ms);
+        full.event.at_ms = at_ms;
+        if is_refund {
+            full.event.refund_state = RefundState::Success;
+        }
+        assert!(self.queues.add(key, full, (), self.now));
+    }
+
     fn start(&mut self) -> Vec<Job> {
         std::iter::from_fn(|| self.queues.next_job()).collect()
     }
@@ -157,6 +172,55 @@ fn a_dead_receiver_gets_one_request_at_a_time_and_its_backlog_when_it_is_back() 
         let rounds = [(); 8].map(|()| fixture.round(DeliveryResult::Delivered));
         assert_eq!(rounds, [1, 2, 4, 8, 16, 32, 34, 0]);
     }
+}
+
+#[test]
+fn a_receiver_that_keeps_failing_gets_a_few_attempts_a_second_and_the_rest_when_it_is_back() {
+    for (key, merchants) in [(stored_key(), 1), (Key::File(0), 3)] {
+        let (mut fixture, mut attempts) = (Fixture::new(), 0);
+        fixture.set_target(key, "first");
+        for at_ms in 0..10_000 {
+            fixture.wait(SECOND / 1_000);
+            fixture.add_at(key, at_ms % merchants, at_ms, at_ms % 5 == 0);
+            attempts += fixture.round(DeliveryResult::Connect);
+        }
+        // The first hundred are not spaced. Each second then has one to five.
+        assert!((109..=150).contains(&attempts), "{attempts}");
+
+        fixture.wait(SECOND);
+        let rounds = std::iter::repeat_with(|| fixture.round(DeliveryResult::Delivered));
+        assert_eq!(rounds.take_while(|count| *count > 0).sum::<usize>(), 10_000 - attempts);
+    }
+}
+
+#[test]
+fn an_event_that_is_always_rejected_delays_no_other() {
+    for key in [stored_key(), Key::File(0)] {
+        for tries in [1, 200] {
+            let mut fixture = Fixture::new();
+            fixture.set_target(key, "first");
+            for _ in 0..tries {
+                fixture.wait(SECOND * 15);
+                fixture.add_at(key, 0, 1, false);
+                assert_eq!(fixture.round(DeliveryResult::Rejected), 1);
+            }
+            (0..3).for_each(|it| fixture.add_at(key, 0, tries * 15_000 + it, false));
+            assert_eq!([(); 2].map(|()| fixture.round(DeliveryResult::Delivered)), [1, 2]);
+        }
+    }
+}
+
+#[test]
+fn a_sale_does_not_wait_behind_refunds_that_keep_failing() {
+    let (mut fixture, key) = (Fixture::new(), stored_key());
+    fixture.set_target(key, "first");
+    for at_ms in 0..2_500 {
+        fixture.wait(SECOND / 1_000);
+        fixture.add_at(key, 0, at_ms, true);
+        fixture.round(DeliveryResult::Rejected);
+    }
+    fixture.add_at(key, 0, 2_500, false);
+    assert_eq!(Vec::from_iter(fixture.start().iter().map(|it| it.payload.event.at_ms)), [2_500]);
 }
 
 #[test]
