@@ -44,17 +44,20 @@ impl Bypass {
         Stamp { class: usize::from(is_sale) + 2 * usize::from(is_other), at_ms: event.at_ms }
     }
 
-    /// Returns the queue position of the event that may bypass the window.
+    /// Returns the queue position of the event that may bypass the window. If requests are spaced,
+    /// each class gets one try for a batch.
     pub(super) fn choose<'a>(
         &self,
         waiting: impl DoubleEndedIterator<Item = &'a Event> + ExactSizeIterator,
         in_flight: &[(u64, Stamp)],
+        is_spaced: bool,
     ) -> Option<usize> {
         let gap_ms = if self.is_stuck { 0 } else { BATCH_MS };
+        let spacing_ms = if is_spaced { BATCH_MS } else { 0 };
         let passes = |Stamp { class, at_ms }| {
             let mut alike = in_flight.iter().rev().filter(|(_, it)| it.class == class);
             !self.is_busy[class]
-                && at_ms > self.failed_ms[class]
+                && at_ms.saturating_sub(self.failed_ms[class]) > spacing_ms
                 && alike.all(|(_, it)| at_ms.saturating_sub(it.at_ms) > gap_ms)
         };
         let last = waiting.map(|event| self.stamp(event)).enumerate().rev().take(CANDIDATES);

@@ -97,7 +97,9 @@ impl Queue {
         }
         if self.is_window_full() {
             let waiting = self.waiting.iter().map(|(payload, _)| &payload.event);
-            return Some((Lane::Slow, self.bypass.choose(waiting, &self.in_flight)?));
+            let position =
+                self.bypass.choose(waiting, &self.in_flight, self.backoff.is_spaced())?;
+            return Some((Lane::Slow, position));
         }
         let lane = match self.in_flight.len() {
             _ if self.is_slow => Lane::Slow,
@@ -108,7 +110,7 @@ impl Queue {
     }
 
     fn is_window_full(&self) -> bool {
-        self.in_flight.len() >= self.pace.window()
+        self.backoff.is_resting() || self.in_flight.len() >= self.pace.window()
     }
 
     fn start(&mut self, key: Key, lane: Lane, position: usize) -> Option<Job> {
@@ -142,7 +144,7 @@ pub(super) struct Queues<R> {
     turns: [VecDeque<Key>; 3],
     in_flight: [usize; 3],
     requests_max: usize,
-    /// The ends of pauses, earliest first.
+    /// The ends of pauses and rests, earliest first.
     paused: BinaryHeap<Reverse<(Instant, Key)>>,
     swept_at: Instant,
 }
@@ -206,7 +208,7 @@ impl<R> Queues<R> {
         self.by_key.get(&key)?.pace.paused_until()
     }
 
-    /// When the next pause may end.
+    /// When the next pause or rest may end.
     pub(super) fn next_resume(&self) -> Option<Instant> {
         self.paused.peek().map(|Reverse((until, _))| *until)
     }
@@ -283,6 +285,12 @@ impl<R> Queues<R> {
                 queue.bypass.is_stuck |= queue.is_slow && !queue.waiting.is_empty();
                 queue.pace = queue.pace.slowed();
             }
+            // Rests after bypassing requests could keep the oldest event waiting for ever.
+            if bypass.is_none()
+                && let Some(until) = queue.backoff.rest(started, now)
+            {
+                self.paused.push(Reverse((until, key)));
+            }
             if outcome.pause.is_some_and(|length| queue.pace.pause(length, now)) {
                 self.paused.extend(queue.pace.paused_until().map(|until| Reverse((until, key))));
             }
@@ -295,13 +303,14 @@ impl<R> Queues<R> {
         if is_queued { None } else { self.receipts.remove(&event_id) }
     }
 
-    /// Ends the pauses that are over, and forgets the idle queues of stored webhooks.
+    /// Ends the pauses and rests that are over, and forgets the idle queues of stored webhooks.
     pub(super) fn tick(&mut self, now: Instant) {
         while self.next_resume().is_some_and(|until| until <= now)
             && let Some(Reverse((_, key))) = self.paused.pop()
         {
             let Some(queue) = self.by_key.get_mut(&key) else { continue };
             queue.pace.resume(now);
+            queue.backoff.resume(now);
             match queue.pace.paused_until() {
                 Some(extended) => self.paused.push(Reverse((extended, key))),
                 None => self.schedule(key),
