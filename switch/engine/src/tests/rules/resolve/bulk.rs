@@ -6,7 +6,7 @@ use super::adapters::{next, provider, world_with};
 use super::offers::orders;
 use super::polls::{unpaid, wallet};
 use super::*;
-use crate::input::{Input, PayInput, RefundInput};
+use crate::input::{Input, OrderInput, PayInput, RefundInput};
 use crate::merchant::Merchant;
 use crate::output::Priority;
 use crate::output::Priority::{Bulk, Normal, Recovery, Urgent};
@@ -110,6 +110,30 @@ fn each_request_has_the_priority_of_its_purpose() {
     let world = &mut with_window(32);
     batch(world, 10);
     assert_eq!(priorities(world), [Normal, Normal, Normal, Normal, Bulk, Bulk]);
+}
+
+#[test]
+fn a_refresh_of_a_charge_that_stays_in_doubt_is_urgent() {
+    let world = &mut world_with(vec![provider(1)]);
+    in_doubt(world, "a");
+    let first = next(world, Operation::Query);
+    world.respond_as(first.operation, &first, Unavailable, Evidence::PROVIDER_ERROR);
+    let query = world.order_input("a", protocol::message::kind::QUERY);
+    world.feed(Input::Query(OrderInput { refresh: true, ..query }));
+    world.run_until_idle();
+    assert_eq!(priorities(world), [Urgent]);
+}
+
+#[test]
+fn the_requested_close_of_an_offer_stays_urgent() {
+    let world = &mut world_with(vec![orders(1)]);
+    unpaid(world, "a", 600);
+    world.close("a");
+    world.run_until_idle();
+    let close = world.sent(Operation::Reverse);
+    world.evidence(close.operation, Evidence::Lost);
+    world.advance(10 * SECOND);
+    assert_eq!(priorities(world).first(), Some(&Urgent));
 }
 
 #[test]
