@@ -220,11 +220,14 @@ impl Engine {
         if is_bulk { Priority::Bulk } else { Priority::Normal }
     }
 
-    /// Whether a first request has left a charge in doubt, and no payer is known to be busy with it.
+    /// Whether a first request has left a charge in doubt, and nobody is known to wait for this one.
     fn stays_in_doubt(&self, open: &Case) -> bool {
         let Subject::Attempt(sequence) = open.subject else { return false };
-        let is_awaiting = self.state.orders[sequence].attempt.state == AttemptState::Awaiting;
-        open.step > 0 && open.unconfirmed_us == 0 && !is_awaiting
+        let order = &self.state.orders[sequence];
+        let has_payer = open.unconfirmed_us > 0 || order.attempt.state == AttemptState::Awaiting;
+        // A payer who wants to pay in another way waits until the offer is closed.
+        let closes_offer = order.cancel.is_cancel() && self.has_offers(open.channel);
+        open.step > 0 && !(has_payer || closes_offer || open.is_extra_query)
     }
 
     /// Frees the capacity of a case's request that is no longer in flight.
