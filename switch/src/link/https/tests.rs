@@ -743,6 +743,25 @@ fn charges_in_doubt_wait_for_their_own_limit_and_hold_up_nothing_else() {
 }
 
 #[test]
+fn a_busy_slow_provider_gets_more_recoveries_than_a_quiet_one() {
+    set_virtual_time(0);
+    // Charges take twice the tight budget, so they alone exceed its limit.
+    for (tight, expected) in [(15, 6), (60, 6), (600, 60)] {
+        let queue = super::queue::Queue::new(2_048, Duration::from_secs(600));
+        let start = |priority, operation, count: u32| {
+            for _ in 0..count {
+                let until = SendBy::after(Duration::from_secs(600));
+                queue.push(super::queue::Job::new(request(priority, operation, 1, "m"), until));
+            }
+            let open_max = OpenMax { all: None, tight: Some(tight) };
+            Vec::from_iter(std::iter::from_fn(|| queue.pop(open_max)))
+        };
+        let _charges = start(Priority::Normal, Operation::Charge, 2 * tight);
+        assert_eq!(start(Priority::Recovery, Operation::Query, 100).len(), expected, "{tight}");
+    }
+}
+
+#[test]
 fn a_query_must_be_sent_before_the_engine_times_it_out() {
     set_virtual_time(0);
     for timeout in [1, 3, 5].map(Duration::from_secs) {
