@@ -89,10 +89,12 @@ pub(super) struct OpenMax {
 }
 
 impl OpenMax {
-    /// Whether a recovery may start, if `recoveries` of the `open` requests are such. A few always
-    /// may, because a slow provider's charges alone exceed the tight limit.
+    /// Whether a recovery may start, if `recoveries` of the `open` requests are such. Some always
+    /// may, because a slow provider's charges alone exceed the tight limit. Their number grows with
+    /// that limit, as the charges in doubt grow with the traffic.
     pub(super) fn allows_recovery(self, open: usize, recoveries: usize) -> bool {
-        recoveries < 2 * HEADROOM as usize || self.tight.is_none_or(|max| open < max as usize)
+        let Some(max) = self.tight.map(|it| it as usize) else { return true };
+        open < max || recoveries < (max / 10).max(2 * HEADROOM as usize)
     }
 }
 
