@@ -268,6 +268,23 @@ fn slow_charges_move_a_leader_only_once_they_are_lost() {
 }
 
 #[test]
+fn earlier_losses_move_no_leader_once_charges_are_only_slow() {
+    let world = &mut lone_wallet();
+    for (count, takes_s, status, reported) in
+        [(10, 16, Declined, 1), (15, 6, Success, 1), (10, 6, Success, 0)]
+    {
+        for _ in 0..count {
+            world.out.sends.clear();
+            let charge = charge_of(world, 0, 0);
+            world.advance(takes_s * SECOND);
+            world.respond(&charge, status);
+            world.advance(SECOND);
+        }
+        assert_eq!(age(world), (90, reported), "{count} of {takes_s} s");
+    }
+}
+
+#[test]
 fn a_report_expires_ever_later_until_a_recovery() {
     let world = &mut lone_wallet();
     for (successes, lasts_s) in [(0, 30), (0, 120), (0, 600), (0, 600), (20, 2), (0, 30)] {
