@@ -64,7 +64,9 @@ impl Report {
     /// they are merely slow, the provider may queue, and a new leader would flood that queue.
     pub(super) fn count_last_resort(&mut self, may_be_sites_fault: bool, lost_percent: u8) {
         let is_serious = self.percent.min(lost_percent) >= SERIOUS_PERCENT;
-        self.costs_sales = may_be_sites_fault && (self.costs_sales || is_serious);
+        // Slow charges renew the report, so it can long outlast the losses of a queue's first flood.
+        let still_loses = self.costs_sales && lost_percent > 0;
+        self.costs_sales = may_be_sites_fault && (is_serious || still_loses);
     }
 
     pub(super) fn recover(&mut self) {

@@ -1,7 +1,7 @@
 //! Recognises faults that seem to be this site's, but are probably the provider's. Does no I/O.
 //!
-//! - **A queue.** The leader's charges are slow, while an idle site's probes still pass. That site
-//!   would meet the same queue, and would flood it until it had learnt the limit.
+//! - **A queue.** It can lose charges until the leader's limit has drained it, and an idle site
+//!   would then seem better, but would flood the same queue until it had learnt the limit too.
 //! - **The end of an outage that affected all sites.** They detect it several seconds apart.
 
 use crate::engine::Engine;
