@@ -17,9 +17,9 @@ const DEVIATIONS: f64 = 3.0;
 /// Extra trials of a bad channel that may fail, one at each end of the scored time. The regular
 /// trials, one sale in twenty, already use up the target's margin.
 const EXTRA_TRIALS: f64 = 2.0;
-/// At a queue with a budget: the percentage of the admitted sales that may fail, and the share of
-/// its capacity that must stay in use beside a standby.
-const FAILED_PERCENT: u64 = 2;
+/// The percentage of the admitted sales that may fail at a queue.
+pub(super) const FAILED_PERCENT: u32 = 2;
+/// The share of its capacity that a queue with a budget must keep in use beside a standby.
 const USED_CAPACITY: f64 = 0.85;
 
 pub(super) const HEADER: &str = "scenario            offered  raw %  completed/possible  score %  \
@@ -192,13 +192,14 @@ impl Score {
             let bound = floor.map_or(needed, |floor| possible * u64::from(floor) / 100);
             goals.extend((possible > 0).then(|| goal(&what, true, bound, completed)));
         }
-        if let [(length_s, _, Limit::Workers(per_second))] = scenario.incident
-            && scenario.budget_ms.is_some()
-        {
+        if let [(length_s, _, Limit::Workers(per_second))] = scenario.incident {
             let Count { possible, admitted, completed, on_standby, .. } = during;
-            let (most, failed) = (admitted * FAILED_PERCENT / 100, admitted - completed);
-            goals.push(goal("admitted sales that failed", false, most, failed));
-            if scenario.standby == Standby::Healthy {
+            let part = |percent: u32| admitted * u64::from(percent) / 100;
+            let (allowed, ceiling) = (part(FAILED_PERCENT), scenario.failed_ceiling());
+            let target = ceiling.map(|_| format!(", target {allowed}")).unwrap_or_default();
+            let what = format!("admitted sales that failed ({admitted} admitted{target})");
+            goals.push(goal(&what, false, ceiling.map_or(allowed, part), admitted - completed));
+            if scenario.standby == Standby::Healthy && scenario.budget_ms.is_some() {
                 let kept = USED_CAPACITY * per_second * f64::from(length_s - scenario.detection_s);
                 let most = (possible as f64 - kept) as u64;
                 goals.push(goal("sales on the standby", false, most, on_standby));

@@ -78,6 +78,11 @@ impl Scenario {
         crate::drill::known_misses::bound(self.name)
     }
 
+    /// The bound of a known miss for the admitted sales that fail at a queue, in percent.
+    pub(super) fn failed_ceiling(&self) -> Option<u32> {
+        crate::drill::known_misses::bound(&format!("{}-failed", self.name))
+    }
+
     /// The share of sales that an ideal switch completes.
     pub(super) fn possible(&self, limit: Limit) -> f64 {
         match limit {

@@ -60,9 +60,13 @@ fn each_known_miss_has_its_scenarios_goal_a_bound_and_a_cause() {
     {
         let words = Vec::from_iter(line.split_whitespace());
         let [name, goal, bound, _cause, ..] = words[..] else { panic!("{line}") };
-        let scenario = ROUNDS.iter().copied().flatten().find(|it| it.name == name).expect(line);
-        assert_eq!(goal.parse(), Ok(scenario.target), "{line}");
-        assert_eq!(Some(bound.parse().expect(line)), scenario.floor(), "{line}");
+        let named = |name: &str| ROUNDS.iter().copied().flatten().find(|it| it.name == name);
+        let expected = match name.strip_suffix("-failed") {
+            Some(name) => named(name).map(|it| (score::FAILED_PERCENT, it.failed_ceiling())),
+            None => named(name).map(|it| (it.target, it.floor())),
+        };
+        let listed = (goal.parse().expect(line), Some(bound.parse().expect(line)));
+        assert_eq!(expected, Some(listed), "{line}");
     }
 }
 
@@ -97,7 +101,11 @@ fn the_excess_of_a_queueing_provider_must_be_rejected_or_moved() {
         missed(name, |period, it| if period == 1 && it.at_s.fract() >= 0.5 { excess } else { PAID })
     };
     assert!(with_excess("budget-2", SaleOutcome { is_rejected: true, ..LOST }).is_empty());
-    assert_eq!(with_excess("budget-2", LOST), ["admitted sales that failed 18"]);
+    assert_eq!(with_excess("budget-2", LOST), ["admitted sales that failed (900 admitted) 18"]);
+    assert!(with_excess("queue-2", SaleOutcome { is_rejected: true, ..LOST }).is_empty());
+    let most = 18 * crate::drill::known_misses::bound("queue-2-failed").unwrap();
+    let goal = format!("admitted sales that failed (1800 admitted, target 36) {most}");
+    assert_eq!(with_excess("queue-2", LOST), [goal]);
     assert!(with_excess("budget-standby", MOVED).is_empty());
     let all_move = |period, _| if period == 1 { MOVED } else { PAID };
     assert_eq!(missed("budget-standby", all_move), ["sales on the standby 517"]);
