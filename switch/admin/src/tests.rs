@@ -8,7 +8,7 @@ use crate::engine::{GivenUpEvents, IfExists};
 use crate::init::{InitOptions, init};
 use crate::secret::Kek;
 use crate::testing::{site, start};
-use crate::tls::{Credentials, Role};
+use crate::tls::{AdminTls, Credentials, Role};
 use protocol::id::{MchId, ShortText};
 use sha2::{Digest, Sha256};
 use std::io::{Read, Write};
@@ -540,6 +540,26 @@ fn other_roles_and_other_cas_are_rejected() {
         assert!(error.contains("the site does not trust the CA"), "{error}");
     }
     assert!(site.operator().get::<Status>("/status").is_ok());
+}
+
+#[test]
+fn downloads_share_a_connection_until_the_site_closes_it() {
+    let site = site();
+    let operator = site.operator();
+    let download = || {
+        let mut body = Vec::new();
+        operator.download("/status", &mut body).unwrap();
+        serde_json::from_slice::<Status>(&body).unwrap().site
+    };
+    assert_eq!(download(), 1);
+    // Without a certificate, the port closes every new connection.
+    site.keys.replace(&AdminTls { operators: None, ..AdminTls::read(&site.config.admin).unwrap() });
+    assert!(operator.get::<Status>("/status").is_err());
+    assert_eq!(download(), 1);
+    drop(site.server);
+    let kek = Arc::new(Kek::load(&site.config.keys.kek).unwrap());
+    let _restarted = start(&site.config, Arc::default(), kek).unwrap();
+    assert_eq!(download(), 1);
 }
 
 #[test]

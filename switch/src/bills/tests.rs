@@ -10,6 +10,7 @@ use crate::admin::api::GapCause;
 use crate::admin::finance::statement::StatementQuery;
 use books::BookRecord;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use tempfile::TempDir;
 
 const SELLER: &str = "20880000000000010156";
@@ -158,6 +159,17 @@ fn the_timer_expects_no_bill_from_before_the_cluster() {
     reconciler.skip_days_before(hours(30));
     assert_eq!(reconciler.days_to_reconcile(), Ok(Vec::new()));
     assert_eq!(fixture.alarms(hours(72))[1], "alipay S 2026-12-18");
+}
+
+#[test]
+fn the_timer_does_not_rewrite_unchanged_results() {
+    let fixture = Fixture::new();
+    let inode_after_run = || {
+        fixture.reconciler(hours(36)).days_to_reconcile().unwrap();
+        let files = results::Results::files(&folder(fixture.dir.path())).unwrap();
+        files[0].metadata().unwrap().ino()
+    };
+    assert_eq!(inode_after_run(), inode_after_run());
 }
 
 #[test]

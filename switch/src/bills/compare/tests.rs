@@ -130,6 +130,8 @@ fn bill_row(kind: Kind, record: &BookRecord, at: u64) -> BillRow {
 pub(in crate::bills) struct MemoryBooks {
     pub(in crate::bills) records: Vec<BookRecord>,
     pub(in crate::bills) as_of: u64,
+    queries: usize,
+    /// The queries for one ID.
     lookups: usize,
     accounts: Option<BTreeSet<String>>,
 }
@@ -152,6 +154,7 @@ impl Ledger for MemoryBooks {
         filter: &Filter,
         each: &mut dyn FnMut(&BookRecord),
     ) -> Result<(), String> {
+        self.queries += 1;
         self.lookups += usize::from(filter.reference.is_some());
         self.records.iter().filter(|record| filter.matches(record)).for_each(each);
         Ok(())
