@@ -12,6 +12,7 @@ mod foreign;
 mod hashed;
 mod ids;
 mod labels;
+mod late;
 mod lost;
 mod references;
 mod rules;
@@ -366,6 +367,7 @@ impl Comparison {
         self.load(ledger, &span(from, to), None)?;
         self.match_references(ledger, bills)?;
         self.foreign_owners = ForeignOwners::find(&self.sides, ledger)?;
+        let records_per_day = self.sides.booked.len();
         let kept = self.drop_matched();
         let mut unresolved = self.unresolved();
         if !unresolved.is_empty() {
@@ -381,7 +383,8 @@ impl Comparison {
             self.load_from_all_accounts(ledger, near, &kept)?;
             unresolved = self.unresolved();
         }
-        self.look_up_some(ledger, &unresolved)?;
+        let explained = self.load_late_refunds(ledger, &unresolved, to..as_of, records_per_day)?;
+        self.look_up_some(ledger, &unresolved, &explained)?;
         self.sides.merchants.keep(&kept);
         self.read_other_bills(bills, &kept);
         if self.drop_releases() {
@@ -543,11 +546,12 @@ impl Comparison {
         unresolved
     }
 
-    /// Looks up as many payments as the limits allow.
+    /// Looks up as many payments as the limits allow, except those that are `explained` by now.
     fn look_up_some(
         &mut self,
         ledger: &mut dyn Ledger,
         unresolved: &[Unresolved],
+        explained: &FastSet<Digest>,
     ) -> Result<(), String> {
         let (first, rest) = unresolved.split_at(unresolved.len().min(LOOKUPS_MAX));
         let unknown = rest.iter().filter(|it| it.is_unknown());
@@ -555,7 +559,8 @@ impl Comparison {
         let is_own = |it: &&Unresolved| !it.is_foreign;
         self.skipped_lookups +=
             unknown.filter(is_own).count() - older.clone().filter(is_own).count();
-        first.iter().chain(older).try_for_each(|item| self.look_up(ledger, item))
+        let first = first.iter().filter(|it| !explained.contains(&it.payment));
+        first.chain(older).try_for_each(|item| self.look_up(ledger, item))
     }
 
     /// Loads the records with the payment's unexplained IDs, of any day and account.

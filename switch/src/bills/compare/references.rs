@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, HashSet};
 /// The most failed card records without a reference that are held in memory.
 const UNREFERENCED_MAX: usize = 100_000;
 /// Records that stay open for longer are only looked up one by one.
-const OPEN_DAYS_MAX: i32 = 7;
+pub(super) const OPEN_DAYS_MAX: i32 = 7;
 
 /// What a `[[bills]]` entry adds to a scope.
 #[derive(Clone, Debug)]
@@ -210,7 +210,7 @@ impl Comparison {
         Ok(())
     }
 
-    fn load_if(
+    pub(super) fn load_if(
         &mut self,
         ledger: &mut dyn Ledger,
         filter: &Filter,

@@ -48,6 +48,18 @@ fn the_late_refunds_of_a_small_account_take_one_query() {
 }
 
 #[test]
+fn a_large_account_looks_up_a_single_late_refund_instead_of_reading_later_days() {
+    let mut world = World::default();
+    add_late_refund(&mut world, 0, 1);
+    for payment in 1..=late::RECORDS_PER_LOOKUP as u64 {
+        let record = paid(payment, at(NOON), at(NOON));
+        world.add(&[&record], &[bill_row(Kind::Charge, &record, record.at)]);
+    }
+    assert_eq!(world.compare(DAY, true).counts(), &BTreeMap::new());
+    assert_eq!((world.books.queries, world.books.lookups), (6, 4));
+}
+
+#[test]
 fn a_late_refund_is_checked_however_late_it_ends() {
     for days in [1, 9] {
         let mut world = World::default();
