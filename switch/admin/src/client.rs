@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, Once};
 use std::time::{Duration, Instant};
 use switch_base::lookup::look_up;
 use tokio::task::JoinHandle;
@@ -115,6 +115,8 @@ pub struct Client {
     sites: Vec<(u16, Endpoint)>,
     tls: Arc<rustls::ClientConfig>,
     timeout: Duration,
+    /// The connection of the last download, which the next one reuses.
+    idle: Mutex<Option<Box<download::IdleConnection>>>,
 }
 
 /// The address and TLS name of a site's admin server.
@@ -161,7 +163,7 @@ impl Client {
             sites.first().ok_or(ClientError::NotConfigured("sites.admin"))?.1.clone()
         };
         let tls = Arc::new(Self::credentials(config)?.client(tls::ALPN_ADMIN)?);
-        let mut client = Self { site, sites, tls, timeout: PROBE_TIMEOUT };
+        let mut client = Self { site, sites, tls, timeout: PROBE_TIMEOUT, idle: Mutex::default() };
         if config.this_site.is_none() {
             client.site = client.best_site().clone();
         }
@@ -212,7 +214,7 @@ impl Client {
     ) -> Result<Self, ClientError> {
         let tls = Arc::new(credentials.client(tls::ALPN_ADMIN)?);
         let site = Endpoint::new(address.into(), server_name)?;
-        Ok(Self { site, sites: Vec::new(), tls, timeout: REQUEST_TIMEOUT })
+        Ok(Self { site, sites: Vec::new(), tls, timeout: REQUEST_TIMEOUT, idle: Mutex::default() })
     }
 
     /// A copy of this client that contacts `site` first. `None` if the configuration has no admin
@@ -224,6 +226,7 @@ impl Client {
             sites: self.sites.clone(),
             tls: Arc::clone(&self.tls),
             timeout: self.timeout,
+            idle: Mutex::default(),
         })
     }
 

@@ -4,34 +4,71 @@ use super::{
     AdminConnection, Client, ClientError, REQUEST_TIMEOUT, RESPONSE_BYTES_MAX, decode_response,
 };
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::Request;
+use hyper::body::Incoming;
 use hyper::header::HOST;
+use hyper::{Request, Response};
 use serde::de::IgnoredAny;
 use std::io::Write;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
+use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 /// The timeout for each chunk. A site may search for a long time between two.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// An open connection to the client's own site, with the runtime that drives it during a download.
+pub(super) struct IdleConnection(Runtime, AdminConnection);
+
 impl Client {
-    /// `GET path` at this client's own site, into `sink`.
+    /// `GET path` at this client's own site, into `sink`. Consecutive calls share a connection.
     ///
     /// # Errors
     /// [`ClientError`]; a part of the response may have been written.
     pub fn download(&self, path: &str, sink: &mut dyn Write) -> Result<(), ClientError> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| self.broken(&error))?;
-        let result = runtime.block_on(self.stream(path, sink));
-        // Do not wait for a name server that is down.
-        runtime.shutdown_background();
-        result
+        let slot = || self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let idle = slot().take().map(|it| *it);
+        let (runtime, connection) = match idle {
+            Some(IdleConnection(runtime, connection)) => (runtime, Some(connection)),
+            None => {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                (runtime.map_err(|error| self.broken(&error))?, None)
+            }
+        };
+        let result = runtime.block_on(async {
+            let (connection, response) = self.begin_download(connection, path).await?;
+            self.stream(response, sink).await.map(|()| connection)
+        });
+        match result {
+            Ok(connection) => {
+                *slot() = Some(Box::new(IdleConnection(runtime, connection)));
+                Ok(())
+            }
+            Err(error) => {
+                // Do not wait for a name server that is down.
+                runtime.shutdown_background();
+                Err(error)
+            }
+        }
     }
 
-    async fn stream(&self, path: &str, sink: &mut dyn Write) -> Result<(), ClientError> {
-        let request = Request::get(path).header(HOST, "admin").body(Full::default());
-        let request = request.map_err(|error| self.broken(&error))?;
+    /// Sends the request, and returns the head of its response with the connection that has it.
+    async fn begin_download(
+        &self,
+        idle: Option<AdminConnection>,
+        path: &str,
+    ) -> Result<(AdminConnection, Response<Incoming>), ClientError> {
+        let request = || {
+            let request = Request::get(path).header(HOST, "admin").body(Full::default());
+            request.map_err(|error| self.broken(&error))
+        };
+        // The site closes idle and old connections, and a `GET` can be repeated.
+        if let Some(mut connection) = idle
+            && let Ok(Ok(response)) = timeout(REQUEST_TIMEOUT, connection.begin(request()?)).await
+        {
+            return Ok((connection, response));
+        }
+        let request = request()?;
         let opened =
             timeout(REQUEST_TIMEOUT, AdminConnection::open(&self.site, Arc::clone(&self.tls)));
         let timed_out = |_| ClientError::Timeout {
@@ -40,6 +77,14 @@ impl Client {
         };
         let mut connection = opened.await.map_err(timed_out)??;
         let response = self.timed(connection.begin(request)).await?;
+        Ok((connection, response))
+    }
+
+    async fn stream(
+        &self,
+        response: Response<Incoming>,
+        sink: &mut dyn Write,
+    ) -> Result<(), ClientError> {
         let (status, mut body) = (response.status(), response.into_body());
         if !status.is_success() {
             let rejection = self.timed(Limited::new(body, RESPONSE_BYTES_MAX).collect()).await?;

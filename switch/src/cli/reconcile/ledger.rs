@@ -66,20 +66,25 @@ pub(super) struct Site {
     client: Client,
     /// The folder of the bills. Exports go there too, because `/tmp` may be in memory.
     folder: PathBuf,
+    /// The log's namespace, once the site has reported one. It never changes.
+    namespace: Option<Namespace>,
 }
 
 impl Site {
     pub(super) fn new(config: &Config, folder: &Path) -> Result<Self, Failure> {
         let client = Client::new(config).map_err(|error| Failure::new(Exit::Usage, error))?;
-        Ok(Self { client, folder: folder.to_owned() })
+        Ok(Self { client, folder: folder.to_owned(), namespace: None })
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
         self.client.get(path).map_err(|error| error.to_string())
     }
 
+    /// Downloads a page, because that reuses the connection. Each account needs several.
     fn page(&self, query: &str) -> Result<Page, String> {
-        self.get(&format!("/v1/books/lines?{query}"))
+        let (path, mut json) = (format!("/v1/books/lines?{query}"), Vec::new());
+        self.client.download(&path, &mut json).map_err(|error| error.to_string())?;
+        serde_json::from_slice(&json).map_err(|error| ClientError::BadResponse(error).to_string())
     }
 
     /// Downloads an export before reading it, because a Parquet file's index is at its end.
@@ -122,13 +127,18 @@ impl Ledger for Site {
 
     fn as_of(&mut self) -> Result<u64, String> {
         let behind = "the site's books have not caught up: see `payswitch admin status`";
-        self.page("state=open&limit=1")?.as_of.ok_or_else(|| behind.to_owned())
+        // Every page has this time, and one of a day without books reads no record.
+        self.page("day=2000-01-01")?.as_of.ok_or_else(|| behind.to_owned())
     }
 
     fn namespace(&mut self) -> Result<Namespace, String> {
-        let status: Status = self.get("/status")?;
-        let Some(hex) = status.namespace else { return Ok(Namespace::NONE) };
-        hex.parse().map_err(|error| format!("the site reported an invalid namespace: {error}"))
+        if self.namespace.is_none() {
+            let status: Status = self.get("/status")?;
+            let parsed = status.namespace.map(|hex| hex.parse::<Namespace>()).transpose();
+            self.namespace = parsed
+                .map_err(|error| format!("the site reported an invalid namespace: {error}"))?;
+        }
+        Ok(self.namespace.unwrap_or(Namespace::NONE))
     }
 
     fn records(
