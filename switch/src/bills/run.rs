@@ -195,7 +195,10 @@ impl Reconciler {
         // Most of a platform's sellers are unchanged in most runs.
         if !self.account.is_seller() || self.results != before {
             self.update_holder(|_| {})?;
-            self.save()?;
+            // Most hourly runs change nothing, and a write flushes the disk twice.
+            if !Results::read(&self.results_path).is_ok_and(|stored| stored == self.results) {
+                self.save()?;
+            }
         }
         let mut days = self.results.days_to_reconcile(self.now_ms);
         days.retain(|day| !self.results.keys_removed() || self.store().stored_path(*day).is_some());
