@@ -175,6 +175,20 @@ mod tests {
     }
 
     #[test]
+    fn ed25519_rejects_signatures_that_only_satisfy_the_equation() {
+        let public = hex("3d4017c3e843895a92b70aa74d1b7ebc9c982ccf2ec4968cc0cd55f12af4660c");
+        let key = MerchantKey::ed25519(&public).unwrap();
+        // The signature of RFC 8032's test 2, with the group's order added to S.
+        let unreduced = "92a009a9f0d4cab8720e820b5f642540a2b27b5416503f8fb3762223ebdb69da\
+                         f52db7415978abc61b2c2eb6aeebfca0387b2eaeb4302aeeb00d291612bb0c10";
+        // R is the identity. OpenSSL accepts this one.
+        let small_order = "0100000000000000000000000000000000000000000000000000000000000000\
+                           675d054595fa17cb6a44e3ada6ca385e55667e41a63fdab0ac22d10000354002";
+        assert!(!key.verify(&[0x72], &hex(unreduced)));
+        assert!(!key.verify(&[0x72], &hex(small_order)));
+    }
+
+    #[test]
     fn weak_and_malformed_public_keys_are_rejected() {
         assert!(MerchantKey::ed25519(&[0; 32]).is_none());
         assert!(MerchantKey::ed25519(&[1; 31]).is_none());
