@@ -44,6 +44,23 @@ fn days_and_times_are_read_in_the_local_zone() {
 }
 
 #[test]
+fn days_and_times_of_day_have_few_forms() {
+    let at = |clock: &str| parse_time(&format!("2026-12-17 {clock}"), 0, &Zone::Fixed(0));
+    assert_eq!(at("0:00:01.2349").unwrap().start, MIDNIGHT + 1_234);
+    for bad in ["14", "1430", "14:3", "14:30:5", "14:30:60", "14:30:00,5", "14:30:00[Asia/Tokyo]"] {
+        assert!(at(bad).is_err(), "{bad}");
+    }
+    for bad in ["20261217", "2026-1-17", "2026-12-17T00", "-002026-12-17", "2026-02-29"] {
+        assert!(bad.parse::<Day>().is_err(), "{bad}");
+    }
+    for day in ["0000-01-01", "1969-12-31", "2028-02-29", "9999-12-31"] {
+        assert_eq!(day.parse::<Day>().unwrap().to_string(), day);
+    }
+    assert_eq!(rfc3339(0, -210), "1969-12-31T20:30:00.000-03:30");
+    assert_eq!(rfc3339(u64::MAX, 840), "9999-12-31T13:59:59.999+14:00");
+}
+
+#[test]
 fn an_invalid_parameter_is_rejected_with_its_name_and_the_cause() {
     for (query, message) in [
         ("from=03/04/2026", "from: \"03/04/2026\": write the year first"),

@@ -73,4 +73,13 @@ mod tests {
             assert_eq!(decode(saved), text.as_bytes());
         }
     }
+
+    #[test]
+    fn other_encodings_and_an_appended_byte_do_not_damage_the_content() {
+        let (der, gbk) = (b"\x30\x82\x00\xff\xfe", b"\xc3\xc5\xb5\xea");
+        assert_eq!(decode(der.into()), der);
+        assert_eq!(decode(gbk.into()), gbk);
+        assert_eq!(decode([&b"\xef\xbb\xbf"[..], gbk].concat()), gbk);
+        assert_eq!(decode(b"\xff\xfek\0\n".into()), b"k");
+    }
 }

@@ -59,7 +59,13 @@ mod tests {
     fn times_are_those_of_beijing_and_durations_are_whole() {
         assert_eq!(time_text(1_767_225_605_999), "2026-01-01 08:00:05");
         assert_eq!(parse_time("2026-01-01 08:00:05"), Some(1_767_225_605_000));
-        for bad in ["2026-01-01T08:00:05", "2026-01-01 08:00", "2026-01-01 08:00:05.1", "茶 茶"] {
+        for bad in [
+            "2026-01-01T08:00:05",
+            "2026-01-01 08:00",
+            "2026-01-01 08:00:05.1",
+            "2026-1-1 8:00:05",
+            "茶 茶",
+        ] {
             assert_eq!(parse_time(bad), None, "{bad}");
         }
         assert_eq!(["90m", "2h"].map(parse_duration), [Some(90 * MINUTE_MS), Some(2 * HOUR_MS)]);

@@ -50,5 +50,9 @@ mod tests {
         for bad in ["", "2026-01-01", "2026-01-01T08:00:05", "1969-01-01T00:00:00Z"] {
             assert_eq!(parse(bad), None, "{bad}");
         }
+        assert_eq!(parse("2026-01-01T00:00:05.9Z"), Some(at_ms));
+        for bad in ["08:00+08:00", "08:00:05+08", "08:00:05+0800", "08:00:60Z", "08:00:05Z[UTC]"] {
+            assert_eq!(parse(&format!("2026-01-01T{bad}")), None, "{bad}");
+        }
     }
 }

@@ -319,7 +319,8 @@ fn the_probe_confirms_token_and_clock() {
     let proves = |status, state: &str, time: &str| {
         let body =
             json!({"status": state, "charge_no": path.strip_prefix("/charges/")}).to_string();
-        let date = format!("Thu, 01 Jan 2026 {time} GMT");
+        // A wrong weekday does not hide a wrong clock.
+        let date = format!("Fri, 01 Jan 2026 {time} GMT");
         let response = HttpMessage { status, headers: &[("Date", &date)], body: body.as_bytes() };
         adapter.check_probe("one", &response, NOW)
     };

@@ -45,6 +45,14 @@ fn a_reversal_and_a_refund_identify_their_purchase_across_the_new_year() {
 }
 
 #[test]
+fn the_edition_of_1993_identifies_a_purchase_by_its_local_time() {
+    let acquirer = acquirer(&format!("utc_offset_min = 480\n{ISO1993}"));
+    let fields = |operation| write(&acquirer, &send(operation, 101, false), CARD).unwrap().1;
+    assert_eq!(fields(Charge)[&12], "290101075958");
+    assert_eq!(&fields(Reverse)[&56][4..22], "000101290101075958");
+}
+
+#[test]
 fn only_advices_are_repeated_and_only_their_type_differs() {
     let (advises, requests) = (acquirer(ASCII), load(ASCII, CardRefunds::Request).unwrap());
     let both =

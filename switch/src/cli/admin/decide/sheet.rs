@@ -189,6 +189,21 @@ mod tests {
     }
 
     #[test]
+    fn damaged_text_rejects_the_table() {
+        let wide = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        let marked = format!("\u{feff}{PLAIN}");
+        for (start, end, expected) in [
+            (wide(&marked), &b"M"[..], "not valid UTF-16"),
+            (wide(&marked), &b"\x00\xd8"[..], "not valid UTF-16"),
+            (wide(PLAIN), &b""[..], "CSV UTF-8"),
+            (marked.clone().into_bytes(), &b"\xff"[..], "CSV UTF-8"),
+        ] {
+            let rejected = read(&[&start[..], end].concat(), Some("n")).expect_err(expected);
+            assert!(rejected.contains(expected), "{rejected}");
+        }
+    }
+
+    #[test]
     fn a_column_without_a_name_is_ignored_if_it_is_empty() {
         let table = PLAIN.replace('\n', ",,\n");
         assert_eq!(read(table.as_bytes(), Some("OPS-8")), Ok(requests()));
