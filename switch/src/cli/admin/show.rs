@@ -104,6 +104,12 @@ mod tests {
     }
 
     #[test]
+    fn a_chinese_character_is_two_columns_wide() {
+        let rows = [["南京路", "a"], ["quay", "b"]].map(|row| row.map(String::from).to_vec());
+        assert_eq!(table(&["门店", "ID"], &rows), "门店    ID\n南京路  a\nquay    b\n");
+    }
+
+    #[test]
     fn amounts_and_times_are_human_readable() {
         assert_eq!(amount(123_456, "CNY"), "1234.56");
         assert_eq!([amount(70, "JPY"), amount(70, "KWD"), amount(70, "")], ["70", "0.070", "70"]);
