@@ -24,6 +24,18 @@ fn a_site_reports_its_servers_requests_however_they_are_routed() {
     }
     assert_eq!(deployment.labelled_metric("http_requests_total", "status=\"500\""), 0);
     assert_eq!(deployment.metric("http_sites_up"), 1);
+    assert!(deployment.metric("http_request_seconds_count") >= 4);
+    assert!(deployment.seconds("http_request_seconds_sum") > 0.0);
+}
+
+#[test]
+fn a_proxied_request_gets_all_metrics_but_those_of_webhooks() {
+    let (deployment, _channel, _site) = Deployment::serving(1);
+    assert_eq!(deployment.labelled_metric("http_webhook_pauses_total", "webhook=\"_stored\""), 0);
+    let proxied = [("X-Forwarded-For", "192.0.2.1")];
+    let page = send(&deployment.admin_address(1), "GET", "/metrics", &proxied, "").unwrap().body;
+    assert!(page.contains("\npayswitch_http_shed_total{site=\"1\"} 0\n"), "{page}");
+    assert!(!page.contains("webhook=\""), "{page}");
 }
 
 #[test]

@@ -80,6 +80,35 @@ fn renders_what_prometheus_reads() {
     }
 }
 
+/// Prometheus's `increase` misses the first value of a series.
+#[test]
+fn series_exist_before_anything_is_counted() {
+    let (metrics, mut text) = (Metrics::sized(2, 3, ["a", "b"].map(String::from)), String::new());
+    metrics.grow_peers(3);
+    metrics.render(&mut text);
+    let (kinds, samples) = parse(&text);
+    for (name, expected) in [
+        ("replies_total", Op::ALL.len()),
+        ("refusals_total", Code::ALL.len() - 1),
+        ("refund_states_total", RefundState::ALL.len()),
+        ("risk_findings_total", 3 * crate::risk::Rule::ALL.len()),
+        ("orders", 3),
+        ("route_passed_total", 2 * SkipReason::NAMES.len()),
+        ("channel_over_capacity_total", 2 * Bottleneck::NAMES.len()),
+        ("peer_link_fault", 2 * reach::LinkFault::ALL.len()),
+        ("books_delay_seconds_bucket", 47),
+        ("batch_bytes_bucket", 28),
+    ] {
+        let series = samples.iter().filter(|it| it.0 == format!("payswitch_{name}"));
+        assert_eq!(Vec::from_iter(series.map(|it| it.2)), vec![0.0; expected], "{name}");
+    }
+    for (name, kind) in &kinds {
+        assert_eq!(kind == "counter", name.ends_with("_total"), "{name}");
+        assert!(!name.ends_with("_total_total"), "{name}");
+    }
+    assert!(text.contains("# HELP payswitch_shard_term Raft term.\n"), "{text}");
+}
+
 #[test]
 fn histograms_are_cumulative_and_end_with_their_count() {
     let metrics = Metrics::sized(1, 1, []);

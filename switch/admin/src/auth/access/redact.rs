@@ -148,6 +148,10 @@ mod tests {
         LoadStatus, MerchantLoad,
     };
     use crate::cluster::alarms::ActiveAlarm;
+    use crate::metrics::{CertificateExpiry, Metrics};
+    use protocol::id::ShortText;
+    use protocol::message::Stalled;
+    use std::time::{Duration, Instant};
 
     #[test]
     fn a_command_keeps_the_sites_address() {
@@ -206,24 +210,26 @@ mod tests {
 
     #[test]
     fn metrics_keep_what_alerts_need_without_names() {
-        let page = r#"# TYPE stalled gauge
-stalled{site="1",webhook="M77"} 1
-stalled{site="1",webhook="M78"} 1
-# TYPE end gauge
-end{shown_to="channel M77"} 10
-end{shown_to="gateways"} 5
-end{shown_to="channel M78"} 9
-end{shown_to="access by mei.admin.payswitch"} 11
-# TYPE sent counter
-sent{webhook="M77",result="failed"} 3
-"#;
-        let expected = r#"# TYPE stalled gauge
-stalled{site="1",webhook="hidden"} 1
-# TYPE end gauge
-end{shown_to="gateways"} 5
-end{shown_to="channel hidden"} 9
-# TYPE sent counter
-"#;
-        assert_eq!(redact("/metrics", true, page).unwrap(), expected);
+        let (site, mut page) = (Metrics::sized(1, 1, []), String::new());
+        let webhooks = ["M77", r#"M78\"} 0"#].map(|name| ShortText::new(name.as_bytes()).unwrap());
+        let later = Instant::now() + Duration::from_secs(3_600);
+        site.stalls.record(&Stalled::new(webhooks, false), later);
+        for (to, end) in
+            [("channel M77", 10), ("gateways", 5), ("channel M78", 9), ("access by M79", 11)]
+        {
+            let expiry =
+                CertificateExpiry { shown_to: to.into(), certificate: Some(end), ca: None };
+            site.certificates.lock().unwrap().push(expiry);
+        }
+        site.render(&mut page);
+        let shown = redact("/metrics", true, &page).unwrap();
+        let (hidden, public): (Vec<_>, Vec<_>) =
+            shown.lines().partition(|it| it.contains("hidden"));
+        assert_eq!(public, Vec::from_iter(page.lines().filter(|it| !it.contains("M7"))));
+        let expected = [
+            r#"payswitch_certificate_end_timestamp_seconds{site="1",shown_to="channel hidden"} 9"#,
+            r#"payswitch_webhook_stalled{site="1",webhook="hidden"} 1"#,
+        ];
+        assert_eq!(hidden, expected);
     }
 }
