@@ -110,6 +110,16 @@ fn series_exist_before_anything_is_counted() {
 }
 
 #[test]
+fn a_certificates_label_is_escaped() {
+    let (metrics, mut text) = (Metrics::sized(1, 0, []), String::new());
+    let expiry =
+        CertificateExpiry { shown_to: "a\"b\\c\nd".into(), certificate: Some(7), ca: None };
+    metrics.certificates.lock().unwrap().push(expiry);
+    metrics.render(&mut text);
+    assert!(text.contains(r#"{site="1",shown_to="a\"b\\c\nd"} 7"#), "{text}");
+}
+
+#[test]
 fn histograms_are_cumulative_and_end_with_their_count() {
     let metrics = Metrics::sized(1, 1, []);
     for us in [1, 20, 300, 4_000, 50_000, 600_000, 99_000_000] {
