@@ -83,3 +83,18 @@ fn unescape(text: &[u8]) -> Option<Vec<u8>> {
     }
     Some(out)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_form_has_these_bytes_and_only_whole_escapes_are_read() {
+        assert_eq!(encode([("a b", "*~+-._茶"), ("", "")]), "a+b=%2A%7E%2B-._%E8%8C%B6&=");
+        let fields = vec![("a b".to_owned(), b"+ \xb2\xe8%41=".to_vec())];
+        assert_eq!(decode_bytes(b"&a+b=%2b+%B2%e8%2541="), Some(fields));
+        for bad in ["a", "a=%", "a=%4", "a=%+1", "a=%%41", "%FF=1"] {
+            assert_eq!(decode_bytes(bad.as_bytes()), None, "{bad}");
+        }
+    }
+}

@@ -119,3 +119,33 @@ async fn exchange(
     let body = Limited::new(body, RESPONSE_MAX).collect().await.ok()?;
     Some(Response::from_parts(head, body.to_bytes()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::{BufRead, BufReader, Write};
+
+    #[tokio::test]
+    async fn a_callback_reaches_only_a_listed_host_and_has_no_query() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        // The resolver reads this host as 127.0.0.1, but to the client it is a name.
+        let host = format!("127.1:{}", listener.local_addr().unwrap().port());
+        let url = format!("http://{host}/notify?a=1");
+        let server = std::thread::spawn(move || {
+            let mut tcp = listener.accept().unwrap().0;
+            let lines = BufReader::new(&tcp).lines().map(Result::unwrap);
+            let head = Vec::from_iter(lines.take_while(|line| !line.is_empty()));
+            tcp.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+            head
+        });
+        for (hosts, expected) in [(vec![], None), (vec!["127.1".to_owned()], Some(204))] {
+            let (http, tasks) =
+                (HttpSender::new(hosts, None).unwrap(), tokio::task::LocalSet::new());
+            let response = tasks.run_until(http.post(&url, Headers::new(), "")).await;
+            assert_eq!(response.map(|(status, _)| status), expected);
+        }
+        let head = server.join().unwrap();
+        assert_eq!(head[0], "POST /notify HTTP/1.1");
+        assert!(head.contains(&format!("host: {host}")), "{head:?}");
+    }
+}

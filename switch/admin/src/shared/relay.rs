@@ -103,3 +103,57 @@ fn no_response(site: u16, error: &ClientError) -> ApiError {
     );
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, "no_answer", message)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Config, SiteConfig};
+    use crate::init::{InitOptions, init};
+    use crate::testing::StubNode;
+    use crate::tls::{ALPN_ADMIN, Credentials};
+    use hyper::server::conn::http1::Builder;
+    use hyper_util::rt::TokioIo;
+    use std::sync::{Arc, mpsc};
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
+    /// Responds to reads and hangs up on changes. Reports each with the number of its connection.
+    async fn serve(listener: TcpListener, tls: TlsAcceptor, seen: mpsc::Sender<String>) {
+        for number in 1..u8::MAX {
+            let stream = tls.accept(listener.accept().await.unwrap().0).await.unwrap();
+            let seen = seen.clone();
+            let respond = hyper::service::service_fn(move |it: Request<hyper::body::Incoming>| {
+                seen.send(format!("{} {number}", it.method())).unwrap();
+                let response = it.method().is_safe().then(|| StatusCode::OK.into_response());
+                std::future::ready(response.ok_or(std::fmt::Error))
+            });
+            tokio::spawn(Builder::new().serve_connection(TokioIo::new(stream), respond));
+        }
+    }
+
+    #[tokio::test]
+    async fn reads_share_a_connection_and_a_change_is_sent_once_on_a_new_one() {
+        let dir = tempfile::tempdir().unwrap();
+        init(&InitOptions::for_test(dir.path(), 1)).unwrap();
+        let mut config = Config::load(&dir.path().join("site-1.toml")).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let admin = Some(listener.local_addr().unwrap().into());
+        let other = SiteConfig { id: 2, admin, ..config.sites[0].clone() };
+        config.sites.push(other);
+        let tls = Credentials::load(&config.admin.cert, &config.admin.key, &config.admin.ca);
+        let tls = Arc::new(tls.unwrap().server(ALPN_ADMIN).unwrap());
+        let (sender, seen) = mpsc::channel();
+        let server = tokio::spawn(serve(listener, tls.into(), sender));
+        let neighbours = Neighbours::new(&config, Arc::new(StubNode::default()));
+        let failure = async |method: &str| {
+            let head = hyper::Request::builder().method(method).body(()).unwrap().into_parts().0;
+            forward(&neighbours, 2, &head, Bytes::new()).await.err().map(|error| error.code)
+        };
+        assert_eq!([failure("GET").await, failure("GET").await], [None, None]);
+        assert_eq!(failure("POST").await, Some("no_answer"));
+        server.abort();
+        server.await.unwrap_err();
+        assert_eq!(failure("POST").await, Some("site_unreachable"));
+        assert_eq!(Vec::from_iter(seen.try_iter()), ["GET 1", "GET 1", "POST 2"]);
+    }
+}
