@@ -1,25 +1,25 @@
 //! Decodes text files as editors save them, and recognises key files in unsupported formats.
 
-/// Returns the content as UTF-8 without a byte order mark. UTF-16 is detected by its mark. The
-/// original bytes are erased after a conversion, because they may be a secret.
-pub fn decode(mut bytes: Vec<u8>) -> Vec<u8> {
-    let text = match bytes.as_slice() {
-        [0xef, 0xbb, 0xbf, rest @ ..] => rest.to_vec(),
-        [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => from_utf16(rest, u16::from_be_bytes),
-        _ => return bytes,
-    };
-    bytes.fill(0);
-    std::hint::black_box(&bytes);
-    text
+use encoding_rs::{Encoding, UTF_8};
+use zeroize::Zeroizing;
+
+/// Drops a byte order mark, and converts the UTF-16 that it announces to UTF-8. Other content stays
+/// as it is. The original bytes are erased after a change, because they may be a secret.
+pub fn decode(bytes: Vec<u8>) -> Vec<u8> {
+    decode_checked(bytes).0
 }
 
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Vec<u8> {
-    // Reserve the full capacity, because growing would leave a copy in memory.
-    let mut text = String::with_capacity(bytes.len() / 2 * 3);
-    let letters = char::decode_utf16(bytes.as_chunks().0.iter().copied().map(unit));
-    text.extend(letters.map(|letter| letter.unwrap_or(char::REPLACEMENT_CHARACTER)));
-    text.into_bytes()
+/// Like [`decode`], and also returns whether the content was damaged UTF-16.
+pub fn decode_checked(bytes: Vec<u8>) -> (Vec<u8>, bool) {
+    let Some((encoding, mark)) = Encoding::for_bom(&bytes) else { return (bytes, false) };
+    let bytes = Zeroizing::new(bytes);
+    if encoding == UTF_8 {
+        return (bytes[mark..].to_vec(), false);
+    }
+    let (units, rest) = bytes[mark..].as_chunks::<2>();
+    // For UTF-16, this allocates once. Growing would leave a copy of the secret in memory.
+    let (text, is_damaged) = encoding.decode_without_bom_handling(units.as_flattened());
+    (text.into_owned().into_bytes(), is_damaged || !rest.is_empty())
 }
 
 /// An unsupported format of key or certificate. Its message has the command that converts it.

@@ -2,6 +2,7 @@
 //! line ends, UTF-8 or UTF-16. The whole table is validated before anything is sent.
 
 use crate::admin::api::DecideRequest;
+use crate::channel::text_file::decode_checked;
 use crate::engine::text::Note;
 use protocol::id::{MchId, OutRefundNo, OutTradeNo};
 use protocol::money::Amount;
@@ -77,20 +78,12 @@ pub(in crate::cli::admin) fn open(bytes: &[u8]) -> Result<csv::Reader<Cursor<Str
 }
 
 fn decode(bytes: &[u8]) -> Result<String, String> {
-    let utf16 = |read: fn([u8; 2]) -> u16| {
-        let (units, rest) = bytes[2..].as_chunks::<2>();
-        let text = String::from_utf16(&units.iter().map(|unit| read(*unit)).collect::<Vec<_>>());
-        text.ok().filter(|_| rest.is_empty()).ok_or_else(|| "is not valid UTF-16 text".to_owned())
-    };
-    match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-        _ => {
-            let text = std::str::from_utf8(bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes));
-            let text = text.ok().filter(|text| !text.contains('\0'));
-            text.map(str::to_owned).ok_or_else(|| "is not UTF-8: save it as \"CSV UTF-8\"".into())
-        }
+    let (text, is_damaged) = decode_checked(bytes.to_vec());
+    if is_damaged {
+        return Err("is not valid UTF-16 text".into());
     }
+    let text = String::from_utf8(text).ok().filter(|text| !text.contains('\0'));
+    text.ok_or_else(|| "is not UTF-8: save it as \"CSV UTF-8\"".into())
 }
 
 fn columns(head: &csv::StringRecord) -> Result<Vec<&'static str>, String> {
