@@ -1,11 +1,11 @@
 //! Days, offsets from UTC, and times as people write them.
 
 use crate::{Zone, text_serde};
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime, Time};
 use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
-use time::format_description::well_known::Rfc3339;
-use time::{Date, Month, OffsetDateTime};
 
 /// A date, as days since 1970-01-01.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -38,18 +38,30 @@ impl Day {
         Self(self.0.saturating_add(days))
     }
 
+    /// Returns the last day of the same month.
+    #[must_use]
+    pub fn last_of_month(self) -> Self {
+        Self::from_date(self.date().last_of_month())
+    }
+
+    /// Returns the year, month and day.
+    pub fn date(self) -> Date {
+        EPOCH.date().saturating_add(SignedDuration::from_hours(i64::from(self.0) * 24))
+    }
+
+    fn from_date(date: Date) -> Self {
+        Self((date.duration_since(EPOCH.date()).as_hours() / 24) as i32)
+    }
+
     fn from_calendar(year: u32, month: u32, day: u32) -> Option<Self> {
-        let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
-        let date = Date::from_calendar_date(year.try_into().ok()?, month, day.try_into().ok()?);
-        Some(Self(date.ok()?.to_julian_day() - JULIAN_1970))
+        let date = Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?);
+        date.ok().map(Self::from_date)
     }
 }
 
 impl fmt::Display for Day {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let date = Date::from_julian_day(self.0.saturating_add(JULIAN_1970)).unwrap_or(Date::MAX);
-        let (year, month, day) = date.to_calendar_date();
-        write!(f, "{year:04}-{:02}-{day:02}", u8::from(month))
+        write!(f, "{}", self.date())
     }
 }
 
@@ -57,15 +69,9 @@ impl FromStr for Day {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parts: Vec<_> = text.split('-').collect();
-        let day = match parts[..] {
-            [year, month, day] if (year.len(), month.len(), day.len()) == (4, 2, 2) => {
-                digits(year).zip(digits(month)).zip(digits(day))
-            }
-            _ => None,
-        };
-        day.and_then(|((year, month), day)| Self::from_calendar(year, month, day))
-            .ok_or("expected a date such as 2026-12-17")
+        // The parser also accepts the other forms of ISO 8601.
+        let date = text.parse::<Date>().ok().filter(|it| it.year() >= 0 && it.to_string() == text);
+        date.map(Self::from_date).ok_or("expected a date such as 2026-12-17")
     }
 }
 
@@ -73,18 +79,21 @@ text_serde!(Day);
 
 /// A time in RFC 3339 with milliseconds, where clocks are `offset_min` ahead of UTC.
 pub fn rfc3339(ms: u64, offset_min: i16) -> String {
-    let clock = local_ms(ms, offset_min).rem_euclid(DAY_MS);
-    let (hour, minute) = (clock / 3_600_000, clock / MINUTE_MS % 60);
     let zone = if offset_min == 0 { "Z".into() } else { offset_text(offset_min) };
-    let day = Day::local(ms, offset_min);
-    format!("{day}T{hour:02}:{minute:02}:{:02}.{:03}{zone}", clock / 1000 % 60, clock % 1000)
+    format!("{:.3}{zone}", local_time(ms, offset_min))
+}
+
+/// The date and time where clocks are `offset_min` ahead of UTC.
+pub fn local_time(ms: u64, offset_min: i16) -> DateTime {
+    EPOCH.saturating_add(SignedDuration::from_millis(local_ms(ms, offset_min)))
 }
 
 fn local_ms(ms: u64, offset_min: i16) -> i64 {
     ms.min(LAST_MS) as i64 + i64::from(offset_min) * MINUTE_MS
 }
 
-pub(crate) fn offset_text(minutes: i16) -> String {
+/// Formats a UTC offset in minutes, for example as `+08:00`.
+pub fn offset_text(minutes: i16) -> String {
     let (sign, ahead) = (if minutes < 0 { '-' } else { '+' }, minutes.unsigned_abs());
     format!("{sign}{:02}:{:02}", ahead / 60, ahead % 60)
 }
@@ -152,9 +161,7 @@ fn parse_days(text: &str) -> Result<Range<Day>, &'static str> {
         }
         [year, month, day] => Day::from_calendar(year, month, day).map(|day| day..day.plus(1)),
         [year, month] if parts[0].len() == 4 => {
-            Day::from_calendar(year, month, 1).and_then(|first| {
-                Some(first..Day::from_calendar(year + month / 12, month % 12 + 1, 1)?)
-            })
+            Day::from_calendar(year, month, 1).map(|day| day..day.last_of_month().plus(1))
         }
         _ => return Err(EXPECTED_TIME),
     };
@@ -174,10 +181,14 @@ fn parse_instant(date: &str, clock: &str, default: &Zone) -> Result<u64, &'stati
     let zone = if zone.is_empty() { default } else { &Zone::Fixed(parse_offset(zone)?) };
     let hour = if clock.find(':') == Some(1) { "0" } else { "" };
     let seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
-    let whole = format!("{}T{hour}{clock}{seconds}Z", days.start);
-    let time = OffsetDateTime::parse(&whole, &Rfc3339)
-        .map_err(|_| "expected a time of day from 00:00 to 23:59:59 after the date")?;
-    Ok(zone.instant_ms((time.unix_timestamp_nanos() / 1_000_000) as i64))
+    let clock = format!("{hour}{clock}{seconds}");
+    // The parser also accepts single digits, and 60 seconds.
+    let time = Time::strptime("%T%.f", &clock).ok();
+    let time = time
+        .filter(|time| clock.starts_with(&time.strftime("%T").to_string()))
+        .ok_or("expected a time of day from 00:00 to 23:59:59 after the date")?;
+    let local = days.start.date().to_datetime(time);
+    Ok(zone.instant_ms(local.duration_since(EPOCH).as_millis() as i64))
 }
 
 fn digits(text: &str) -> Option<u32> {
@@ -186,7 +197,7 @@ fn digits(text: &str) -> Option<u32> {
 
 pub(crate) const DAY_MS: i64 = 86_400_000;
 const MINUTE_MS: i64 = 60_000;
-const JULIAN_1970: i32 = 2_440_588;
+const EPOCH: DateTime = Date::constant(1970, 1, 1).at(0, 0, 0, 0);
 /// The last time whose date has four digits in every zone: 9999-12-30.
 const LAST_MS: u64 = 253_402_214_399_999;
 const EXPECTED_TIME: &str = "expected a day (2026-12-17, today, yesterday), a month (2026-12), \

@@ -35,7 +35,7 @@ mod view;
 mod zone;
 
 pub use books::{Books, ListedFile, write_atomically, write_parts_atomically};
-pub use calendar::{Day, parse_time, rfc3339};
+pub use calendar::{Day, local_time, offset_text, parse_time, rfc3339};
 pub use error::{Error, GROUPS_MAX};
 pub use export::{Export, spreadsheet_cell};
 pub use filter::{Filter, MajorUnits, StateFilter};

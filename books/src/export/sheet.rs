@@ -3,8 +3,7 @@
 //! Each pair of texts is in English and in Chinese, and `lang` is the index of one.
 
 use super::spreadsheet_cell;
-use crate::calendar::offset_text;
-use crate::{BookRecord, Kind, Providers, State, Zone, rfc3339};
+use crate::{BookRecord, Kind, Providers, State, Zone, local_time, offset_text};
 use protocol::code::{Method, Reason, Scene};
 use protocol::money::Currency;
 
@@ -94,7 +93,7 @@ fn text(value: Option<impl ToString>) -> String {
 
 /// A local time as `2026-12-17 14:30:05`, which spreadsheets parse, unlike RFC 3339.
 fn time(ms: u64, zone: &Zone) -> String {
-    rfc3339(ms, zone.offset_min(ms))[..19].replace('T', " ")
+    local_time(ms, zone.offset_min(ms)).strftime("%F %T").to_string()
 }
 
 /// Major units. If the currency's decimal places are unknown, it is text that no sum includes.

@@ -1,5 +1,7 @@
 //! The types that a channel's link and its adapter exchange: calls, HTTP messages and replies.
 
+use jiff::Timestamp;
+use jiff::tz::offset;
 use protocol::channel::{ChannelRequest, ChannelStatus, kind};
 use protocol::code::{Method, Reason, Scene};
 use protocol::id::{MchId, OutTradeNo, ShortText};
@@ -18,6 +20,13 @@ impl HostTime {
     pub fn seconds(self) -> u64 {
         self.0 / 1000
     }
+}
+
+/// Formats Unix seconds in UTC+8, with the directives of `strftime`.
+pub(crate) fn beijing_time(format: &str, unix_s: u64) -> Result<String, Unsent> {
+    let at = unix_s.try_into().ok().and_then(|it| Timestamp::from_second(it).ok());
+    let at = at.ok_or(Unsent::Unsupported("a time is out of range"))?;
+    Ok(offset(8).to_datetime(at).strftime(format).to_string())
 }
 
 /// A request to a provider, with all the data that an adapter needs.

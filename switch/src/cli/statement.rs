@@ -68,8 +68,8 @@ pub(super) struct StatementArgs {
 
 /// Parses a month, and returns its first and last day.
 fn month(text: &str) -> Result<(Day, Day), &'static str> {
-    let day = |number: u8| format!("{text}-{number:02}").parse::<Day>().ok();
-    day(1).zip((28..=31).rev().find_map(day)).ok_or("expected a month like 2026-12")
+    let first: Day = format!("{text}-01").parse().map_err(|_| "expected a month like 2026-12")?;
+    Ok((first, first.last_of_month()))
 }
 
 pub(super) fn run(

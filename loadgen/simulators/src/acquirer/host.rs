@@ -363,7 +363,5 @@ fn pick(codes: &[&'static str], bits: u64) -> &'static str {
 
 /// Formats a time as `MMDDhhmmss` in UTC.
 fn utc(at_ms: u64) -> String {
-    let at = web::time::beijing(at_ms).to_utc();
-    let parts = [at.month().into(), at.day(), at.hour(), at.minute(), at.second()];
-    parts.map(|part: u8| format!("{part:02}")).concat()
+    web::time::utc(at_ms).strftime("%m%d%H%M%S").to_string()
 }

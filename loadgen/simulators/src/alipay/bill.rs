@@ -92,7 +92,7 @@ fn seller(account: &Account) -> String {
 
 /// Formats a time as `2026年01月01日 08:00:05`.
 fn chinese_time(at_ms: u64) -> String {
-    time::plain(at_ms).replacen('-', "年", 1).replacen('-', "月", 1).replacen(' ', "日 ", 1)
+    time::beijing(at_ms).strftime("%Y年%m月%d日 %T").to_string()
 }
 
 /// A line's gross amount and the merchant's discount, in fen. Both are negative for a refund.

@@ -149,8 +149,7 @@ impl Alipay {
             it.paid_ms > 0 && it.terms.agreement_no == id && it.terms.out_trade_no != except
         });
         (0..charges.count() as u64 * terms.period).fold(terms.first_ms, |ms, _| {
-            let day = time::beijing(ms);
-            ms + DAY_MS * if terms.in_days { 1 } else { u64::from(day.month().length(day.year())) }
+            ms + DAY_MS * if terms.in_days { 1 } else { time::beijing(ms).days_in_month() as u64 }
         })
     }
 

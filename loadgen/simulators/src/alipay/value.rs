@@ -21,8 +21,7 @@ pub(super) fn parse_yuan(text: &str) -> Option<i64> {
 
 /// Reads `2026-01-01 08:00:05`, which is Beijing time, as Unix milliseconds.
 pub(super) fn parse_time(text: &str) -> Option<u64> {
-    let (day, clock) = text.split_once(' ').filter(|(_, clock)| clock.len() == 8)?;
-    time::parse(&format!("{day}T{clock}+08:00"))
+    time::parse_beijing(time::PLAIN, text)
 }
 
 /// Reads whole minutes, hours or days (`90m`, `2h`, `1d`) as milliseconds.

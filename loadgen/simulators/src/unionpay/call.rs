@@ -200,10 +200,7 @@ impl Fields<'_> {
 
     /// Parses a field in Beijing time into Unix milliseconds.
     fn time(&self, name: &'static str) -> Result<u64, Code> {
-        let text = self.digits(name, 14..=14)?;
-        let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(|at| &text[at..at + 2]);
-        time::parse(&format!("{}-{month}-{day}T{hour}:{minute}:{second}+08:00", &text[..4]))
-            .ok_or(Code::malformed(name))
+        time::parse_beijing(time::DIGITS, self.digits(name, 14..=14)?).ok_or(Code::malformed(name))
     }
 
     fn url(&self, name: &'static str) -> Result<String, Code> {

@@ -1,39 +1,59 @@
 //! Times as the providers write them: Beijing time, whole seconds.
 
-use time::format_description::well_known::Rfc3339;
-use time::{OffsetDateTime, UtcOffset};
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 
-/// Beijing's offset from UTC, in seconds. It has no daylight saving time.
-const BEIJING_S: i32 = 8 * 3_600;
+/// `2026-01-01 08:00:05`
+pub(crate) const PLAIN: &str = "%F %T";
+/// `20260101080005`, of which the first eight are the day.
+pub(crate) const DIGITS: &str = "%Y%m%d%H%M%S";
+/// Beijing has no daylight saving time.
+const BEIJING: Offset = Offset::constant(8);
+
+pub(crate) fn utc(at_ms: u64) -> Timestamp {
+    Timestamp::from_millisecond(at_ms.cast_signed()).unwrap_or_default()
+}
 
 /// Converts Unix milliseconds to Beijing time.
-pub(crate) fn beijing(at_ms: u64) -> OffsetDateTime {
-    let utc = OffsetDateTime::from_unix_timestamp((at_ms / 1_000).cast_signed());
-    let offset = UtcOffset::from_whole_seconds(BEIJING_S).unwrap_or(UtcOffset::UTC);
-    utc.unwrap_or(OffsetDateTime::UNIX_EPOCH).to_offset(offset)
+pub(crate) fn beijing(at_ms: u64) -> DateTime {
+    BEIJING.to_datetime(utc(at_ms))
 }
 
 /// `2026-01-01T08:00:05+08:00`
 pub fn text(at_ms: u64) -> String {
-    beijing(at_ms).format(&Rfc3339).unwrap_or_default()
+    beijing(at_ms).strftime("%FT%T+08:00").to_string()
 }
 
 /// `2026-01-01 08:00:05`
 pub fn plain(at_ms: u64) -> String {
-    text(at_ms).trim_end_matches("+08:00").replace('T', " ")
+    beijing(at_ms).strftime(PLAIN).to_string()
 }
 
-/// Date and time as digits: `20260101080005`, of which the first eight are the day.
 pub(crate) fn digits(at_ms: u64) -> String {
-    let at = beijing(at_ms);
-    let date = format!("{:04}{:02}{:02}", at.year(), u8::from(at.month()), at.day());
-    format!("{date}{:02}{:02}{:02}", at.hour(), at.minute(), at.second())
+    beijing(at_ms).strftime(DIGITS).to_string()
 }
 
-/// Parses an RFC 3339 time into Unix milliseconds.
+/// Parses an RFC 3339 time into Unix milliseconds, but rejects the other forms of ISO 8601.
 pub fn parse(text: &str) -> Option<u64> {
-    let at = OffsetDateTime::parse(text, &Rfc3339).ok()?;
-    u64::try_from(at.unix_timestamp()).ok()?.checked_mul(1_000)
+    let (local, rest) = text.split_at_checked(19)?;
+    let zone = rest.trim_start_matches(|it: char| it == '.' || it.is_ascii_digit());
+    let has_zone = matches!(zone.as_bytes(), [b'Z'] | [b'+' | b'-', _, _, b':', _, _]);
+    exactly("%FT%T", local).filter(|_| has_zone).and_then(|_| unix_ms(text.parse().ok()?))
+}
+
+/// Parses Beijing time in a format of `strftime` into Unix milliseconds.
+pub(crate) fn parse_beijing(format: &str, text: &str) -> Option<u64> {
+    unix_ms(BEIJING.to_timestamp(exactly(format, text)?).ok()?)
+}
+
+/// Unlike `strptime` alone, this rejects missing zeros, extra spaces and 60 seconds.
+fn exactly(format: &str, text: &str) -> Option<DateTime> {
+    DateTime::strptime(format, text).ok().filter(|at| at.strftime(format).to_string() == text)
+}
+
+fn unix_ms(at: Timestamp) -> Option<u64> {
+    u64::try_from(at.as_second()).ok().map(|seconds| seconds * 1_000)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::config::merchants::MerchantSpec;
 use crate::control::{Control, ControlError, PendingReply};
 use crate::engine::IfExists;
 use crate::engine::input::AdminCommand;
-use crate::engine::merchant::{Merchant, offset_text};
+use crate::engine::merchant::Merchant;
 use crate::engine::settings::Owner;
 use crate::engine::text::Note;
 use crate::payments::search_key::tokenize;
@@ -89,7 +89,7 @@ pub(crate) async fn list(State(site): Site, query: Query) -> ApiResult {
     if let Some(text) = pasted_id(&search.text).filter(|_| page.total == 0 && !exact) {
         page = wait(site.control.merchants(MerchantSearch { text, ..search })).await?;
     }
-    page.utc_offset = Some(offset_text(site.utc_offset_min));
+    page.utc_offset = Some(books::offset_text(site.utc_offset_min));
     Ok(json(&page))
 }
 

@@ -6,7 +6,7 @@ use super::{ConfigError, Document, Problem, Quotes};
 use crate::engine::Given;
 use crate::engine::merchant::{
     AddressRange, Amounts, CURRENCIES_MAX, KeyKind, Limits, LimitsChange, Merchant, MerchantKey,
-    MerchantStatus, offset_text,
+    MerchantStatus,
 };
 use crate::hex;
 use crate::secret::{Kek, SECRET_MAX, Secret, check_private};
@@ -473,7 +473,7 @@ impl From<&Limits> for LimitsSpec {
             daily_cap: Some(limits.daily_cap),
             single_max: Some(limits.single_max),
             second_signature_from: Some(limits.second_signature_from),
-            utc_offset: offset_text(limits.utc_offset_min),
+            utc_offset: books::offset_text(limits.utc_offset_min),
             currency: per_currency.collect(),
         }
     }

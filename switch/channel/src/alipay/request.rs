@@ -7,6 +7,7 @@ use super::account::Account;
 use super::sellers::{self, TOKEN};
 use super::terms::Terms;
 use super::{AGREEMENT, Shop, bill, form, parameters, sharing, yuan};
+use crate::message::beijing_time;
 use crate::{
     Call, HostTime, HttpRequest, Product, ProviderCall, ProviderReply, Unsent, encode_operation,
 };
@@ -15,7 +16,6 @@ use protocol::code::{Method, Scene};
 use protocol::message::{Offer, OfferKind};
 use serde_json::{Value, json};
 use switch_contract::payer::PayerDetails;
-use time::{OffsetDateTime, UtcOffset};
 
 /// The only currency. A request names none, so an amount in another one would be charged as yuan.
 pub(super) const CURRENCY: &str = "CNY";
@@ -28,6 +28,7 @@ pub(super) const QUERY: &str = "alipay.trade.query";
 pub(super) const QR_LIFE_MS: u64 = 2 * 60 * MINUTE_MS;
 
 const GATEWAY: &str = "/gateway.do";
+const TIME_FORMAT: &str = "%F %T";
 const MINUTE_MS: u64 = 60_000;
 /// Alipay accepts a `time_expire` from one minute to fifteen days ahead. The minimum adds five
 /// seconds for the request to arrive.
@@ -327,7 +328,7 @@ impl Draft<'_> {
     /// Formats the expiry as an absolute time, since `timeout_express` counts from the scan.
     fn time_expire(&self, left_ms: u64) -> Result<String, Unsent> {
         let earliest_s = (self.now.0 + EXPIRY_MIN_MS).div_ceil(1000);
-        beijing_time(earliest_s.max((self.now.0 + left_ms) / 1000))
+        beijing_time(TIME_FORMAT, earliest_s.max((self.now.0 + left_ms) / 1000))
     }
 
     /// Returns the text that the payer sees: the tag `subject`, or the shop's default.
@@ -380,7 +381,7 @@ pub(super) fn signed(
     common: &[(&str, &str)],
     now: HostTime,
 ) -> Result<String, Unsent> {
-    let (timestamp, content) = (beijing_time(now.seconds())?, content.to_string());
+    let (timestamp, content) = (beijing_time(TIME_FORMAT, now.seconds())?, content.to_string());
     let mut fields = vec![
         ("app_id", &*account.app_id),
         ("method", method),
@@ -398,14 +399,4 @@ pub(super) fn signed(
     let sign = account.key.sign(form::signed_text(fields.iter().copied()).as_bytes());
     let fields = fields.into_iter().filter(|(name, _)| *name != "charset");
     Ok(form::encode(fields.chain([("sign", &*sign)])))
-}
-
-/// Formats a time as Alipay expects it: in UTC+8, without a zone.
-fn beijing_time(unix_s: u64) -> Result<String, Unsent> {
-    let at = || {
-        let utc = OffsetDateTime::from_unix_timestamp(unix_s.try_into().ok()?).ok()?;
-        utc.checked_to_offset(UtcOffset::from_hms(8, 0, 0).ok()?)
-    };
-    let at = at().ok_or(Unsent::Unsupported("the timestamp is out of range"))?;
-    Ok(format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second()))
 }

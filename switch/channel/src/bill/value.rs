@@ -2,8 +2,6 @@
 //! converted digit by digit, never through floating point.
 
 use books::Day;
-use jiff::Timestamp;
-use jiff::tz::Offset;
 
 /// The number of parts in a fen. Fees need this unit because they have five decimals of a yuan.
 pub const PARTS: i64 = 1_000;
@@ -109,9 +107,7 @@ pub(crate) struct BillDay {
 
 impl BillDay {
     pub(crate) fn new(day: Day) -> Self {
-        let start = Timestamp::from_millisecond(day.start_ms() as i64).unwrap_or_default();
-        let date = Offset::UTC.to_datetime(start).date();
-        let text = format!("{:04}-{:02}-{:02} ", date.year(), date.month(), date.day());
+        let (date, text) = (day.date(), format!("{day} "));
         let prefix = std::array::from_fn(|at| text.as_bytes()[at]);
         Self { day, date: [date.year().into(), date.month().into(), date.day().into()], prefix }
     }

@@ -7,6 +7,7 @@ use crate::message::short_text;
 use crate::{
     Callback, Contract, HostTime, HttpMessage, ProbeError, ProviderReply, Remark, Unverified,
 };
+use jiff::fmt::rfc2822::DateTimeParser;
 use protocol::channel::{ChannelRequest, ChannelStatus, kind};
 use protocol::code::Reason;
 use protocol::id::{ChannelNo, ShortText};
@@ -15,8 +16,6 @@ use protocol::money::Currency;
 use serde::Deserialize;
 use serde_json::Value;
 use switch_contract::Evidence;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc2822;
 
 const OK: u16 = 200;
 const UNAUTHORIZED: u16 = 401;
@@ -114,8 +113,9 @@ pub(super) fn check_probe(message: &HttpMessage<'_>, now: HostTime) -> Result<()
 
 /// Checks the provider's clock. A slow one could start a charge that the switch has given up.
 fn check_clock(message: &HttpMessage<'_>, now: HostTime) -> Result<(), ProbeError> {
-    let date = message.header("date").and_then(|date| OffsetDateTime::parse(date, &Rfc2822).ok());
-    match date.map(|date| date.unix_timestamp().abs_diff(now.seconds() as i64)) {
+    let parser = DateTimeParser::new().relaxed_weekday(true);
+    let date = message.header("date").and_then(|date| parser.parse_timestamp(date).ok());
+    match date.map(|date| date.as_second().abs_diff(now.seconds() as i64)) {
         Some(apart_s) if apart_s > SKEW_MS / 1000 => Err(ProbeError::Rejected(format!(
             "the provider's clock differs from this host's by {apart_s} s; allowed: {} s",
             SKEW_MS / 1000

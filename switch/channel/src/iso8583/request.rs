@@ -21,7 +21,6 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use switch_contract::CardRefunds;
 use switch_contract::Send;
-use time::{Duration, OffsetDateTime};
 use zeroize::Zeroizing;
 
 /// A frame to send. It may hold a card number, and is erased when dropped.
@@ -269,9 +268,8 @@ impl Acquirer {
                 format!("{start}{}{acquirer:0>11}{forwarder:0>11}", purchase.transmitted())
             }
             Edition::Of1993 => {
-                let local =
-                    [Stamp::year, Stamp::date, Stamp::time].map(|it| it(purchase, *utc_offset_min));
-                format!("{start}{}{:02}{acquirer}", local.concat(), acquirer.len())
+                let local = purchase.format("%y%m%d%H%M%S", *utc_offset_min);
+                format!("{start}{local}{:02}{acquirer}", acquirer.len())
             }
         }
     }
@@ -281,9 +279,9 @@ impl Acquirer {
             Value::Trace => format!("{:06}", stamp.trace).into(),
             Value::Time => stamp.transmitted().into(),
             Value::Rrn => stamp.rrn().into(),
-            Value::LocalYear => stamp.year(self.profile.utc_offset_min).into(),
-            Value::LocalTime => stamp.time(self.profile.utc_offset_min).into(),
-            Value::LocalDate => stamp.date(self.profile.utc_offset_min).into(),
+            Value::LocalYear => stamp.format("%y", self.profile.utc_offset_min).into(),
+            Value::LocalTime => stamp.format("%H%M%S", self.profile.utc_offset_min).into(),
+            Value::LocalDate => stamp.format("%m%d", self.profile.utc_offset_min).into(),
             Value::Acquirer => self.profile.acquirer.as_str().into(),
             Value::Forwarder => self.profile.forwarder.as_str().into(),
             _ => return None,
@@ -372,31 +370,16 @@ impl<'a> Call<'a> {
 impl Stamp {
     /// Returns the retrieval reference number (field 37).
     pub fn rrn(self) -> String {
-        let at = self.datetime(0);
-        format!("{}{:03}{:02}{:06}", at.year() % 10, at.ordinal(), at.hour(), self.trace)
+        let at = books::local_time(self.unix_ms, 0);
+        format!("{}{:03}{:02}{:06}", at.year() % 10, at.day_of_year(), at.hour(), self.trace)
     }
 
     /// Returns the transmission date and time (field 7).
     pub fn transmitted(self) -> String {
-        self.date(0) + &self.time(0)
+        self.format("%m%d%H%M%S", 0)
     }
 
-    fn year(self, offset_min: i16) -> String {
-        format!("{:02}", self.datetime(offset_min).year() % 100)
-    }
-
-    fn date(self, offset_min: i16) -> String {
-        let at = self.datetime(offset_min);
-        format!("{:02}{:02}", u8::from(at.month()), at.day())
-    }
-
-    fn time(self, offset_min: i16) -> String {
-        let (hour, minute, second) = self.datetime(offset_min).to_hms();
-        format!("{hour:02}{minute:02}{second:02}")
-    }
-
-    fn datetime(self, offset_min: i16) -> OffsetDateTime {
-        let seconds = (self.unix_ms / 1_000) as i64 + i64::from(offset_min) * 60;
-        OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::seconds(seconds))
+    fn format(self, format: &str, offset_min: i16) -> String {
+        books::local_time(self.unix_ms, offset_min).strftime(format).to_string()
     }
 }

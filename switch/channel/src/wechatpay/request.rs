@@ -6,6 +6,7 @@
 use super::{AGREEMENT, Account, Merchant, Shop, global, recurring, sharing};
 use crate::encode_operation;
 use crate::forwarded::Forwarded;
+use crate::message::beijing_time;
 use crate::{HostTime, HttpRequest, Product, ProviderCall, Unsent};
 use data_encoding::HEXUPPER;
 use protocol::channel::kind;
@@ -15,8 +16,6 @@ use std::borrow::Cow;
 use std::net::IpAddr;
 use switch_contract::StoreProfile;
 use switch_contract::payer::PayerDetails;
-use time::format_description::well_known::Rfc3339;
-use time::{OffsetDateTime, UtcOffset};
 
 /// The only currency of the mainland's products. Without a check an amount in another one would be
 /// charged as fen.
@@ -528,11 +527,8 @@ fn safe_char(character: char) -> char {
 }
 
 /// Formats a time as RFC 3339 in UTC+8, rounded down to whole seconds.
-pub(super) fn rfc3339(unix_ms: u64) -> Result<String, Unsent> {
-    let error = Unsent::Unsupported("the payment's expiry is out of range");
-    let offset = UtcOffset::from_hms(8, 0, 0).map_err(|_| error)?;
-    let instant = OffsetDateTime::from_unix_timestamp((unix_ms / 1000) as i64);
-    instant.ok().and_then(|at| at.to_offset(offset).format(&Rfc3339).ok()).ok_or(error)
+fn rfc3339(unix_ms: u64) -> Result<String, Unsent> {
+    beijing_time("%FT%T+08:00", unix_ms / 1000)
 }
 
 /// Builds a query for an ID that no payment can have, because charge IDs are longer.

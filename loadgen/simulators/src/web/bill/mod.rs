@@ -52,7 +52,7 @@ pub(crate) struct Day {
 impl Day {
     /// Reads `2026-01-01`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        time::parse(&format!("{text}T00:00:00+08:00")).map(|begins_ms| Self { begins_ms })
+        time::parse_beijing("%F", text).map(|begins_ms| Self { begins_ms })
     }
 
     pub(crate) const fn ends_ms(self) -> u64 {

@@ -204,7 +204,7 @@ impl Message {
             party,
             out_trade_no: self.get("out_trade_no").into(),
             total: self.get("total_fee").parse().unwrap_or_default(),
-            expires_ms: beijing_ms(self.get("time_expire")),
+            expires_ms: time::parse_beijing(time::DIGITS, self.get("time_expire")),
             attach: self.optional("attach"),
             notify_url: None,
             openid: None,
@@ -284,17 +284,10 @@ fn is_valid(name: &str, value: &str) -> bool {
         "fee_type" => value == "CNY",
         "limit_pay" => value == "no_credit",
         "profit_sharing" => matches!(value, "Y" | "N"),
-        "time_start" | "time_expire" => beijing_ms(value).is_some(),
+        "time_start" | "time_expire" => time::parse_beijing(time::DIGITS, value).is_some(),
         "scene_info" => serde_json::from_str::<Value>(value).is_ok_and(|scene| {
             scene["store_info"].is_object() && scene["store_info"]["id"].as_str().is_none_or(is_id)
         }),
         _ => value.chars().all(|letter| letter.len_utf8() < 4),
     }
-}
-
-/// Parses `yyyyMMddHHmmss`.
-fn beijing_ms(text: &str) -> Option<u64> {
-    let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(|at| text.get(at..at + 2));
-    let date = [text.get(..4)?, month?, day?].join("-");
-    time::parse(&format!("{date}T{}+08:00", [hour?, minute?, second?].join(":")))
 }

@@ -16,7 +16,7 @@ use crate::shared::request::{ApiError, ApiResult, json};
 use crate::shared::{Context, Site};
 use axum::extract::State;
 use axum::http::StatusCode;
-use books::{Day, Provider, Zone, parse_time};
+use books::{Day, Provider, Zone};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -46,10 +46,9 @@ pub(super) fn days_of(month: &str, now_ms: u64) -> Result<(Day, Day), ApiError> 
     let invalid = || ApiError::bad_request("month: expected a month such as 2026-12");
     let first: Day =
         format!("{month}-01").parse().ok().filter(|it| *it > Day(0)).ok_or_else(invalid)?;
-    let end = zone.day_of(parse_time(month, now_ms, &zone).map_err(|_| invalid())?.end);
     match zone.day_of(now_ms) {
         today if today < first => Err(ApiError::bad_request("month: it has not begun")),
-        today => Ok((first, end.min(today).plus(-1))),
+        today => Ok((first, first.last_of_month().min(today.plus(-1)))),
     }
 }
 

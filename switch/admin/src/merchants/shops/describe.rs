@@ -1,7 +1,6 @@
 //! Describes a merchant to itself, and verifies the issuers of its portal's sessions.
 
 use crate::auth::session::now_ms;
-use crate::engine::merchant::offset_text;
 use crate::engine::settings::{Kind, Owner};
 use crate::merchants::portal_link;
 use crate::shared::Context;
@@ -37,7 +36,7 @@ pub(super) async fn execute(
         "mch_id": mch_id.as_str(),
         "name": merchant.name().unwrap_or_default(),
         "suspended": !merchant.status_now().allows_payments(),
-        "utc_offset": offset_text(merchant.limits.utc_offset_min),
+        "utc_offset": books::offset_text(merchant.limits.utc_offset_min),
         "currencies": currencies,
         "channels": Vec::from_iter(channels),
     })))

@@ -1,8 +1,9 @@
 //! Builds and signs API v2 requests.
 
 use super::Caller;
+use crate::message::beijing_time;
 use crate::wechatpay::recurring::{SIGN_ACCOUNT, SIGN_PLAN, has_contracts};
-use crate::wechatpay::request::{CURRENCY, Flow, choose_flow, rfc3339, sanitise, subject};
+use crate::wechatpay::request::{CURRENCY, Flow, choose_flow, sanitise, subject};
 use crate::wechatpay::{AGREEMENT, SIGN_ORDER, Shop};
 use crate::xml::{self, Fields};
 use crate::{Call, HostTime, HttpRequest, ProviderCall, Unsent};
@@ -188,7 +189,7 @@ pub(in crate::wechatpay) fn request_serial(charge_id: &str) -> u64 {
 
 /// Formats a time as `yyyyMMddHHmmss` in UTC+8.
 fn timestamp(unix_ms: u64) -> Result<String, Unsent> {
-    Ok(rfc3339(unix_ms)?.chars().filter(char::is_ascii_digit).take(14).collect())
+    beijing_time("%Y%m%d%H%M%S", unix_ms / 1000)
 }
 
 /// The store is optional, so a name that is not a valid ID is omitted.

@@ -5,6 +5,7 @@ use crate::record::Suspend;
 use crate::settings::{Kind, Settings};
 use crate::text::Note;
 use crate::{Level, RejectKind, Rejection};
+use books::offset_text;
 use protocol::id::{MchId, ShortText};
 use protocol::money::Currency;
 
@@ -266,12 +267,6 @@ impl LimitsChange {
             limits.overrides.insert(index, (currency, amounts));
         }
     }
-}
-
-/// Formats a UTC offset in minutes, for example as `+08:00`.
-pub fn offset_text(minutes: i16) -> String {
-    let (sign, ahead) = (if minutes < 0 { '-' } else { '+' }, minutes.unsigned_abs());
-    format!("{sign}{:02}:{:02}", ahead / 60, ahead % 60)
 }
 
 fn set<T>(value: &mut T, change: Option<T>) {
