@@ -1,10 +1,11 @@
 //! `payswitch statement`: shows a merchant's totals from the bills, or exports all merchants'.
 
+use super::admin::show::table;
 use super::reconcile::day;
 use super::{Exit, Failure, check_write, print};
 use crate::admin::api::{
-    BookedRow, GapCause, MerchantStatement, PlatformStatement, StatementGap, StatementRow,
-    StatementSums, percent_encode,
+    BookedRow, GapCause, MerchantStatement, PlatformStatement, StatementGap, StatementSums,
+    percent_encode,
 };
 use crate::admin::client::Client;
 use crate::admin::finance::statement::csv::{self, Language};
@@ -20,7 +21,9 @@ use std::time::Duration;
 
 /// Longer than the site's own limit, whose error says what to do.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(70);
-const HEADINGS: [&str; 8] = [
+/// The first column has a row's label, and the last one a remark.
+const HEADINGS: [&str; 10] = [
+    "",
     "gross",
     "refunded",
     "discounts",
@@ -29,6 +32,7 @@ const HEADINGS: [&str; 8] = [
     "net_of_fees",
     "books_net",
     "difference",
+    "",
 ];
 
 #[derive(Args, Debug)]
@@ -134,11 +138,15 @@ fn lines(statement: &MerchantStatement) -> Vec<String> {
         let booked = days.first().map(|it| currency_of(&it.provider, &it.account));
         let Some(currency) = billed.or(booked) else { continue };
         lines.push(title(currency.as_str()));
-        lines.extend(table(rows, currency));
+        let mut rows = Vec::from_iter(rows.iter().map(|it| {
+            let name = format!("{} {} {}", it.day, it.provider, it.account);
+            row(&name, amounts(&it.sums, currency), "")
+        }));
         match days.is_empty() {
-            true => lines.push(row(label, amounts(total, currency))),
-            false => lines.extend(with_books(label, total, days, currency)),
+            true => rows.push(row(label, amounts(total, currency), "")),
+            false => rows.extend(with_books(label, total, days, currency)),
         }
+        lines.extend(table(&HEADINGS, &rows).lines().map(String::from));
         if total.discounts.is_none() {
             lines.push("Discounts shown as - are not deducted: reconcile those days again.".into());
         }
@@ -153,34 +161,27 @@ fn lines(statement: &MerchantStatement) -> Vec<String> {
     lines
 }
 
-fn table(rows: &[StatementRow], currency: Currency) -> impl Iterator<Item = String> {
-    let rows = rows.iter().map(move |StatementRow { day, provider, account, sums, .. }| {
-        row(&format!("{day} {provider} {account}"), amounts(sums, currency))
-    });
-    std::iter::once(row("", HEADINGS.map(String::from))).chain(rows)
-}
-
 /// The bills' total, the days without a bill, and the total of both, whose fees are unknown.
 fn with_books(
     label: &str,
     bills: &StatementSums,
     days: &[BookedRow],
     currency: Currency,
-) -> Vec<String> {
+) -> Vec<Vec<String>> {
     let without_fees = |paid, refunded, books_net| {
         cells([Some(paid), Some(refunded), None, None, None, None, books_net, None], currency)
     };
-    let mut lines = vec![row("bills", amounts(bills, currency))];
+    let mut rows = vec![row("bills", amounts(bills, currency), "")];
     let (mut paid, mut refunded, mut books_net) = (bills.paid, bills.refunded, bills.books_net);
     for it in days {
         let (name, net) =
             (format!("{} {} {}", it.day, it.provider, it.account), it.paid - it.refunded);
-        lines.push(row(&name, without_fees(it.paid, it.refunded, Some(net))) + "  bill missing");
+        rows.push(row(&name, without_fees(it.paid, it.refunded, Some(net)), "bill missing"));
         (paid, refunded) = (paid + it.paid, refunded + it.refunded);
         books_net = books_net.map(|sum| sum + net);
     }
-    lines.push(row(label, without_fees(paid, refunded, books_net)));
-    lines
+    rows.push(row(label, without_fees(paid, refunded, books_net), ""));
+    rows
 }
 
 fn amounts(sums: &StatementSums, currency: Currency) -> [String; 8] {
@@ -193,6 +194,6 @@ fn cells(amounts: [Option<i64>; 8], currency: Currency) -> [String; 8] {
     amounts.map(|it| it.map_or_else(|| "-".to_owned(), |it| currency.decimal(it).to_string()))
 }
 
-fn row(label: &str, cells: [String; 8]) -> String {
-    format!("{label:<35}{}", cells.map(|cell| format!(" {cell:>11}")).concat())
+fn row(label: &str, cells: [String; 8], remark: &str) -> Vec<String> {
+    [label.to_owned()].into_iter().chain(cells).chain([remark.to_owned()]).collect()
 }

@@ -7,11 +7,11 @@ use crate::admin::api::Done;
 pub(in crate::cli) use crate::admin::api::percent_encode;
 use crate::admin::client::ClientError;
 use crate::engine::text::Printable;
+use comfy_table::{CellAlignment, Table, presets};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use protocol::money::Currency;
 use serde::Serialize;
-use std::fmt::Write as _;
 use std::io::Write;
 
 /// A command's output, and whether it is JSON.
@@ -40,30 +40,19 @@ impl<W: Write> Screen<'_, W> {
     }
 }
 
-/// Formats a table with columns as wide as their widest cell. Numbers are right-aligned.
+/// Formats a table without borders or wrapping, so that IDs can be copied. Numbers are
+/// right-aligned.
 pub(in crate::cli) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
-    let numeric = |at: usize| {
-        rows.iter().all(|row| row[at].bytes().all(|b| b.is_ascii_digit() || b == b'-' || b == b'.'))
-    };
-    let width = |at: usize| {
-        rows.iter().map(|row| row[at].chars().count()).chain([head[at].len()]).max().unwrap_or(0)
-    };
-    let columns: Vec<_> = (0..head.len()).map(|at| (width(at), numeric(at))).collect();
-    let head: Vec<_> = head.iter().map(ToString::to_string).collect();
-    let mut text = String::new();
-    for row in std::iter::once(&head).chain(rows) {
-        let mut line = String::new();
-        for (cell, (width, numeric)) in row.iter().zip(&columns) {
-            // Writing to a String cannot fail.
-            let _ = match numeric {
-                true => write!(line, "{cell:>width$}  "),
-                false => write!(line, "{cell:<width$}  "),
-            };
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).set_header(head).add_rows(rows);
+    let is_number = |cell: &str| cell.bytes().all(|it| it.is_ascii_digit() || b"-.".contains(&it));
+    for (at, column) in table.column_iter_mut().enumerate() {
+        column.set_padding((0, 2));
+        if rows.iter().all(|row| is_number(&row[at])) {
+            column.set_cell_alignment(CellAlignment::Right);
         }
-        text.push_str(line.trim_end());
-        text.push('\n');
     }
-    text
+    table.trim_fmt() + "\n"
 }
 
 /// An amount in minor units with the decimals of its currency.

@@ -1,10 +1,9 @@
-//! Formats the results of `payswitch books` as tables. Merchants' text is in the last column,
-//! because a terminal shows some scripts twice as wide.
+//! Formats the results of `payswitch books` as tables.
 
 use super::Report;
 use crate::cli::admin::show::{amount, table, time, time_in};
 use crate::engine::text::Printable;
-use books::{BookRecord, Group, GroupBy, Page, Totals, Zone};
+use books::{BookRecord, Group, Page, Totals, Zone};
 use jiff::tz::{Offset, TimeZone};
 use std::collections::BTreeMap;
 
@@ -66,23 +65,23 @@ fn row(record: &BookRecord) -> Vec<String> {
 
 pub(super) fn totals(totals: &Totals) -> String {
     let by = totals.by.as_ref().map(|by| Printable(&by.to_string()).to_string());
-    let mut head = vec!["day", "currency", "payments", "failed", "closed", "refunds"];
+    let mut head = vec!["day", "currency"];
+    head.extend(by.as_deref());
+    head.extend(["payments", "failed", "closed", "refunds"]);
     head.extend(["gross", "refunded", "net_of_refunds", "returned"]);
     let has_shares = totals.groups.iter().any(|group| group.shared != 0);
     head.extend(has_shares.then_some("shared"));
-    let column = if matches!(totals.by, Some(GroupBy::Tag(_))) { head.len() } else { 2 };
-    head.splice(column..column, by.as_deref());
     let row = |day: String, group: &Group, name: String| {
         let counts = [group.paid_count, group.failed_count, group.closed_count, group.refund_count];
         let sums = [group.paid, group.refunded, group.net, group.returned];
         let sums = sums.into_iter().chain(has_shares.then_some(group.shared));
         let mut row = vec![day, group.currency.clone()];
+        row.extend(by.is_some().then_some(name));
         row.extend(counts.map(|count| count.to_string()));
         row.extend(sums.map(|sum| match i64::try_from(sum) {
             Ok(sum) => amount(sum, &group.currency),
             Err(_) => format!("{sum} minor units"),
         }));
-        row.splice(column..column, by.is_some().then_some(name));
         row
     };
     let mut rows: Vec<_> =
