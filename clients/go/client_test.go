@@ -461,6 +461,48 @@ func TestStoredRequestsAreUnchanged(t *testing.T) {
 	}
 }
 
+func resume[R, T any](t *testing.T, call func(context.Context, R) (T, error), stored string) {
+	var request R
+	if err := json.Unmarshal([]byte(stored), &request); err != nil {
+		t.Fatal(err)
+	}
+	_, err := call(background, request)
+	expect(t, outcome(nil, err), "unknown")
+}
+
+// Release 0.9.0 stored these texts, so they must resume in every release.
+func TestRequestsStoredByAReleaseResume(t *testing.T) {
+	const (
+		order   = `{"MchID":"m","OutTradeNo":"o",`
+		money   = `"Amount":5,"Currency":"CNY",`
+		expiry  = `"TimeExpire":"1970-01-01T08:00:09.123456789+08:00",`
+		payment = order + money + `"Method":"CARD","Scene":"WEB",` + expiry
+		sent    = ` {"amount":5,"currency":"CNY",`
+		sentPay = "payments/m/o" + sent + `"method":"CARD","scene":"WEB","time_expire":9123`
+	)
+	sends := func(want string) *Client {
+		return connect(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			expect(t, r.RequestURI+" "+string(body), "/v1/"+want)
+			expired(w, r)
+		})).Resumed()
+	}
+	resume(t, sends(sentPay+"}").Pay,
+		payment+`"PayerToken":"","ClientIP":"","DeviceID":"","Subject":"","Notify":false,"Tags":null}`)
+	resume(t, sends(sentPay+`,"payer_token":"t","client_ip":"10.1.2.3","device_id":"d","notify":"yes","subject":"茶 \u0026","tags":{"a":"b"}}`).Pay,
+		payment+`"PayerToken":"t","ClientIP":"10.1.2.3","DeviceID":"d","Subject":"茶 \u0026","Notify":true,"Tags":{"a":"b"}}`)
+	resume(t, sends(`payments/m/o/capture {"amount":5,"currency":"CNY"}`).Capture,
+		order+`"Amount":5,"Currency":"CNY"}`)
+	resume(t, sends("payments/m/o/refunds/r"+sent+`"reason":"x"}`).Refund,
+		order+`"OutRefundNo":"r",`+money+`"Reason":"x"}`)
+	resume(t, sends("payments/m/o/shares/s"+sent+`"description":"x","receiver":"r"}`).Share,
+		order+`"OutShareNo":"s",`+money+`"Receiver":"r","Description":"x","Finish":false}`)
+	resume(t, sends(`payments/m/o/shares/s {"finish":true}`).Share,
+		order+`"OutShareNo":"s","Amount":0,"Currency":"","Receiver":"","Description":"","Finish":true}`)
+	resume(t, sends("links/m/l"+sent+`"time_expire":9123,"subject":"x","tags":{"a":"b"},"return_url":"u"}`).CreateLink,
+		`{"MchID":"m","ID":"l",`+money+`"Subject":"x",`+expiry+`"ReturnURL":"u","Tags":{"a":"b"}}`)
+}
+
 func TestHeadersAndRequestIDs(t *testing.T) {
 	type key struct{}
 	sent := make(chan http.Header, 3)

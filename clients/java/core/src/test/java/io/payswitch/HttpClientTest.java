@@ -9,11 +9,15 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.google.gson.Gson;
 import com.sun.net.httpserver.Headers;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpHandler;
 import com.sun.net.httpserver.HttpServer;
+import java.io.BufferedReader;
 import java.io.IOException;
+import java.io.InputStreamReader;
 import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
@@ -160,6 +164,32 @@ class HttpClientTest {
     expect(exchange -> exchange.sendResponseHeaders(200, 100));
     assertThrows(
         OutcomeUnknownException.class, () -> client.withTimeout(Duration.ofSeconds(1)).pay(order));
+  }
+
+  /** Responds with the start of a body, and returns once the client closes the connection. */
+  private static void assertDisconnects(ServerSocket listener, int length, Runnable then)
+      throws IOException {
+    try (Socket socket = listener.accept()) {
+      socket.setSoTimeout(20_000);
+      var in = new BufferedReader(new InputStreamReader(socket.getInputStream(), UTF_8));
+      assertEquals("", in.lines().filter(String::isEmpty).findFirst().orElseThrow());
+      String head = "HTTP/1.1 200 OK\r\nContent-Length: " + length + "\r\n\r\n";
+      socket.getOutputStream().write((head + PAID).getBytes(UTF_8));
+      then.run();
+      assertEquals(-1, in.read());
+    }
+  }
+
+  @Test
+  void stalledBodyLosesItsConnection() throws Exception {
+    expect(ok(PAID));
+    client.query("m", "o|1"); // loads the classes before an attempt's time is short
+    try (var listener = new ServerSocket(0, 1, server.getAddress().getAddress())) {
+      var http = new HttpTransport(List.of("http://127.0.0.1:" + listener.getLocalPort()), "t");
+      client = PayswitchClient.builder(http).attemptTimeout(Duration.ofSeconds(2)).build();
+      client.queryAsync("m", "o|1");
+      assertDisconnects(listener, PAID.length() + 1, () -> {});
+    }
   }
 
   @Test
@@ -414,6 +444,41 @@ class HttpClientTest {
     client.close();
     assertThrows(OutcomeUnknownException.class, () -> resumed.pay(order));
     assertThrows(OutcomeUnknownException.class, () -> resumed.pay(order.deviceId("&")));
+  }
+
+  /** Release 0.9.0 stored these texts: with toJson, with Jackson, and with a plain Gson. */
+  @Test
+  void requestsStoredByReleaseResume() throws Exception {
+    String own =
+        """
+        {"mch_id":"m","out_trade_no":"o","amount":5,"currency":"CNY","tags":{"subject":"茶"},\
+        "method":"CARD","scene":"WEB","time_expire":"1970-01-01T00:00:09.123456789Z",\
+        "payer_token":"t","client_ip":"00000000000000000000ffff0a010203","device_id":"d",\
+        "notify":true}\
+        """;
+    String jackson = '"' + own.replace("\"", "\\\"") + '"';
+    String gson =
+        """
+        {"mchId":"m","outTradeNo":"o","amount":5,"currency":"CNY","tags":{"subject":"茶"},\
+        "method":"CARD","scene":"WEB","timeExpire":"1970-01-01T00:00:09.123456789Z",\
+        "payerToken":"t","clientIp":"00000000000000000000ffff0a010203","deviceId":"d",\
+        "notify":true}\
+        """;
+    for (PaymentRequest loaded :
+        List.of(
+            PaymentRequest.fromJson(own),
+            new ObjectMapper().readValue(jackson, PaymentRequest.class),
+            new Gson().fromJson(gson, PaymentRequest.class))) {
+      expect(EXPIRED);
+      assertThrows(OutcomeUnknownException.class, () -> client.resumed().pay(loaded));
+      assertEquals(
+          """
+          /a/v1/payments/m/o {"amount":5,"client_ip":"0000:0000:0000:0000:0000:ffff:0a01:0203",\
+          "currency":"CNY","device_id":"d","method":"CARD","notify":true,"payer_token":"t",\
+          "scene":"WEB","tags":{"subject":"茶"},"time_expire":9123}\
+          """,
+          requests.poll());
+    }
   }
 
   @Test
