@@ -154,6 +154,7 @@ func TestThreeResults(t *testing.T) {
 		"foreign problem":   {script{problem("DENIED", "", ""), expired}, "unknown", "EXPIRED"},
 		"another order":     {script{ok(`"o"`, `"p"`), expired}, "unknown", "EXPIRED"},
 		"huge body":         {script{ok("1", strings.Repeat(" ", responseMax)), expired}, "unknown", "EXPIRED"},
+		"long tail":         {script{ok("}", "}"+strings.Repeat(" ", responseMax)), expired}, "unknown", "EXPIRED"},
 		"no leader":         {script{problem("NO_LEADER", "possibly", "same"), expired}, "unknown", "EXPIRED"},
 		"new state":         {script{ok("PAID", "NEW")}, "NEW", "NEW"},
 		"new code":          {script{problem("NEW", "no", "new")}, "NEW", "NEW"},

@@ -110,6 +110,9 @@ async def payment_after_cancellation(driver: Driver, op: str) -> None:
 async def unpaid(driver: Driver) -> None:
     expect(await Order(driver, "hmac", amount=0).call("pay"), code="INVALID_AMOUNT")
     expect(await Order(driver, "hmac", time_expire=1).insist("pay"), result="rejected")
+    expect(unrouted := await Order(driver, "hmac", method="BANK").insist("pay"), code="NO_ROUTE")
+    if "no routing rule matches" not in unrouted["detail"]:
+        raise Failure(f"no cause in {unrouted}")
     declined = Order(driver, "hmac", payer_token="poor")
     expect(await declined.call("pay"), result="ok")
     expect(await declined.call("wait"), state="FAILED")

@@ -160,6 +160,11 @@ func TestWallet(t *testing.T) {
 	expect(t, paid.Wallet, "alipay")
 }
 
+func TestRejectionsNameTheirCause(t *testing.T) {
+	_, failure := decode(frame{kind: 0x90, body: reply(312, 0).part(41, 6).raw("no 茶")})
+	expect(t, failure.Err, "payswitch: rejected: NO_ROUTE: no 茶")
+}
+
 func TestOpenReversalIsNotFinal(t *testing.T) {
 	isFinal := func(op call.Op, refunded, refunding int64) bool {
 		res := response{state: 3, fields: payswitch.Payment{TransactionID: "1", Amount: 5, Refunded: refunded, Refunding: refunding}}

@@ -193,6 +193,15 @@ class HttpClientTest {
   }
 
   @Test
+  void closeReleasesIdleConnections() throws IOException {
+    try (var listener = new ServerSocket(0, 1, server.getAddress().getAddress())) {
+      client = PayswitchClient.http(List.of("http://127.0.0.1:" + listener.getLocalPort()), "t");
+      var call = client.queryAsync("m", "o|1");
+      assertDisconnects(listener, PAID.length(), () -> call.thenRun(client::close).join());
+    }
+  }
+
+  @Test
   void cleanRejectionsStayRejections() throws IOException {
     try (var refusing = new Socket()) {
       refusing.bind(new InetSocketAddress("127.0.0.1", 0));

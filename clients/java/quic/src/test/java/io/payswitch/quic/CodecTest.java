@@ -1,5 +1,6 @@
 package io.payswitch.quic;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
@@ -237,6 +238,13 @@ class CodecTest {
   void waitingChargesHaveTheirDeadline() throws IOException {
     byte[] part = Text.unhex("2e08000701000000000000");
     assertEquals(263, decode(Vectors.frame("pay: paid").writeBytes(part)).value.executesBy);
+  }
+
+  @Test
+  void rejectionsNameTheirCause() throws IOException {
+    ByteBuf frame = Vectors.frame("pay refused: NO_ROUTE").writeByte(41).writeShortLE(6);
+    frame.writeCharSequence("no 茶", UTF_8);
+    assertEquals("NO_ROUTE: no 茶", decode(frame).toString());
   }
 
   @Test
