@@ -20,25 +20,12 @@ const (
 
 // Agreement is a payer's consent to recurring charges at Alipay or WeChat Pay.
 type Agreement struct {
-	_          struct{}       // rules out unkeyed literals
 	MchID      string         `json:"mch_id"`
 	OutTradeNo string         `json:"out_trade_no"`
 	State      AgreementState `json:"state"`
 	Number     string         `json:"agreement_no"` // the secret PayerToken of later charges; only if paid
 	NextDate   string         `json:"next_date"`    // YYYY-MM-DD in Beijing; may be empty
 	Wallet     string         `json:"wallet"`       // the tag "wallets" of later charges; may be empty
-}
-
-// RecurringPayment is a charge under an agreement, which its wallet may execute a day later.
-type RecurringPayment struct {
-	_ struct{} // rules out unkeyed literals
-	Payment
-	ExecutesBy UnixMilli `json:"executes_by"` // the deadline of a waiting charge, or else zero
-}
-
-// QueryRecurring is like [Client.Query], and also returns until when the charge may execute.
-func (c *Client) QueryRecurring(ctx context.Context, mchID, outTradeNo string) (*RecurringPayment, error) {
-	return do[RecurringPayment](ctx, c, order(call.Query, mchID, outTradeNo))
 }
 
 // QueryAgreement asks the wallet for the agreement that a payment has signed. The scene is the

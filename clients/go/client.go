@@ -107,11 +107,6 @@ func (c *Client) Query(ctx context.Context, mchID, outTradeNo string) (*Payment,
 	return do[Payment](ctx, c, order(call.Query, mchID, outTradeNo))
 }
 
-// QueryWallet is like [Client.Query], and also returns the wallet, whose receivers a share must use.
-func (c *Client) QueryWallet(ctx context.Context, mchID, outTradeNo string) (*WalletPayment, error) {
-	return do[WalletPayment](ctx, c, order(call.Query, mchID, outTradeNo))
-}
-
 // Refresh is like [Client.Query], and also has the provider queried if the payment is in doubt.
 func (c *Client) Refresh(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
 	request := order(call.Query, mchID, outTradeNo)

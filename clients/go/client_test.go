@@ -117,20 +117,10 @@ func expect(t *testing.T, got, want string) {
 	}
 }
 
-func TestQueryWallet(t *testing.T) {
-	body := strings.Replace(paidBody, `"added":[1]`, `"wallet":"alipay"`, 1)
-	got, err := connect(t, serve(t, respond(200, "application/json", body))).QueryWallet(background, "m", "o")
-	if err != nil {
-		t.Fatal(err)
-	}
-	expect(t, string(got.State)+" "+got.Wallet, "PAID alipay")
-	expect(t, WebhookWallet([]byte(`{"data":`+body+`}`)), "alipay")
-}
-
-func TestQueryRecurring(t *testing.T) {
-	body := `{"state":"PROCESSING","mch_id":"m","out_trade_no":"o","executes_by":7}`
-	got, err := connect(t, serve(t, respond(200, "application/json", body))).QueryRecurring(background, "m", "o")
-	if err != nil || got.State != StateProcessing || got.ExecutesBy != 7 {
+func TestPaymentsHaveTheirWalletAndDeadline(t *testing.T) {
+	body := strings.Replace(paidBody, `"added":[1]`, `"wallet":"alipay","executes_by":7`, 1)
+	got, err := connect(t, serve(t, respond(200, "application/json", body))).Query(background, "m", "o")
+	if err != nil || got.Wallet != "alipay" || got.ExecutesBy != 7 {
 		t.Error(got, err)
 	}
 }
@@ -610,19 +600,9 @@ func TestPortalSessionsAreUnsignedAndCarryOnlyTheGivenRights(t *testing.T) {
 func TestListAcceptsLargePagesButNoForeignBody(t *testing.T) {
 	client := connect(t, serve(t, respond(200, "application/json", "{}"), func(w http.ResponseWriter, r *http.Request) {
 		expect(t, r.RequestURI+r.Header.Get("Payswitch-Signature"), "/v1/payments/m?tag.a=%2B%26")
-		io.WriteString(w, strings.Repeat(" ", responseMax)+`{"lines":[],"next":"n"}`)
+		io.WriteString(w, strings.Repeat(" ", responseMax)+`{"lines":[],"next":"n","deleted_before":7}`)
 	}))
-	if page, err := client.List(background, "m", url.Values{"tag.a": {"+&"}}); err != nil || page.Next != "n" {
+	if page, err := client.List(background, "m", url.Values{"tag.a": {"+&"}}); err != nil || page.Next != "n" || page.DeletedBefore != 7 {
 		t.Error(page, err)
 	}
-}
-
-func TestListDetailedReportsDeletedDaysAndPageKeepsItsFields(t *testing.T) {
-	body := `{"lines":[],"next":"n","deleted_before":7}`
-	client := connect(t, serve(t, respond(200, "application/json", "{}"), respond(200, "application/json", body)))
-	page, err := client.ListDetailed(background, "m", nil)
-	if err != nil || page.DeletedBefore != 7 {
-		t.Fatal(page, err)
-	}
-	expect(t, fmt.Sprint(page.Page), fmt.Sprint(Page{nil, "n", 0, false}))
 }

@@ -87,10 +87,6 @@ func answers(result any, r *call.Request) bool {
 	switch v := result.(type) {
 	case *Payment:
 		return v.State != "" && same(v.MchID, v.OutTradeNo)
-	case *WalletPayment:
-		return answers(&v.Payment, r)
-	case *RecurringPayment:
-		return answers(&v.Payment, r)
 	case *Refund:
 		return v.State != "" && same(v.MchID, v.OutTradeNo) && v.OutRefundNo == r.OutRefundNo
 	case *Share:
@@ -100,8 +96,6 @@ func answers(result any, r *call.Request) bool {
 	case *Signing:
 		return v.State != "" && same(v.MchID, v.SigningID)
 	case *Page:
-		return v.Lines != nil
-	case *DetailedPage:
 		return v.Lines != nil
 	case *Link:
 		return v.State != "" && v.ID == r.OutTradeNo

@@ -14,11 +14,6 @@ func (c *Client) List(ctx context.Context, mchID string, filters url.Values) (*P
 	return do[Page](ctx, c, &call.Request{Op: call.List, MchID: mchID, Filters: filters.Encode()})
 }
 
-// ListDetailed is like List, and also reports whether a part of the range has been deleted.
-func (c *Client) ListDetailed(ctx context.Context, mchID string, filters url.Values) (*DetailedPage, error) {
-	return do[DetailedPage](ctx, c, &call.Request{Op: call.List, MchID: mchID, Filters: filters.Encode()})
-}
-
 // ListRefunds returns all refunds of a payment in one page, oldest first, including open ones.
 func (c *Client) ListRefunds(ctx context.Context, mchID, outTradeNo string) (*Page, error) {
 	return do[Page](ctx, c, order(call.ListRefunds, mchID, outTradeNo))
@@ -30,13 +25,6 @@ type Page struct {
 	Next        string    `json:"next"`         // the next page's filter "after"; empty at the end
 	AsOf        UnixMilli `json:"as_of"`        // no earlier record will appear later
 	TagsMissing bool      `json:"tags_missing"` // the search met records whose tags are unknown
-}
-
-// DetailedPage is a Page with further facts about its list.
-type DetailedPage struct {
-	_ struct{} // rules out unkeyed literals
-	Page
-
 	// DeletedBefore is set if the range includes deleted days. Earlier records may be missing.
 	DeletedBefore UnixMilli `json:"deleted_before"`
 }

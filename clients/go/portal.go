@@ -9,9 +9,8 @@ import (
 // PortalSessionRequest opens the merchant portal for a person whom you have authenticated.
 // Every session may read.
 type PortalSessionRequest struct {
-	_     struct{} // rules out unkeyed literals
-	MchID string   `json:"-"`
-	User  string   `json:"user"` // recorded as the author of changes; at most 254 ASCII characters
+	MchID string `json:"-"`
+	User  string `json:"user"` // recorded as the author of changes; at most 254 ASCII characters
 
 	// RefundLimits allows refunds: for each currency, the most that all refunds of one payment may
 	// total, in minor units.
@@ -25,7 +24,6 @@ type PortalSessionRequest struct {
 
 // PortalSession is the way into a session.
 type PortalSession struct {
-	_       struct{}  // rules out unkeyed literals
 	URL     string    `json:"url"`        // a secret: redirect the browser at once, and do not log it
 	Expires UnixMilli `json:"expires_ms"` // of the URL, not of the session
 	User    string    `json:"user"`       // as recorded: a name of more than 25 characters is shortened

@@ -46,12 +46,8 @@ type Payment struct {
 	ChannelRef    string    `json:"channel_ref"`
 	RetryAdvice   string    `json:"retry_advice"` // "AUTHENTICATE" or "DO_NOT_RETRY"
 	Offer         *Offer    `json:"offer"`
-}
-
-// WalletPayment is a payment with the wallet that took it.
-type WalletPayment struct {
-	Payment
-	Wallet string `json:"wallet"` // such as "wechatpay" or "alipay"; empty unless a wallet paid it
+	Wallet        string    `json:"wallet"`      // such as "wechatpay" or "alipay"; empty unless a wallet paid it
+	ExecutesBy    UnixMilli `json:"executes_by"` // the deadline of a recurring charge that is waiting
 }
 
 // OfferKind says how to use an offer's data.
@@ -168,6 +164,7 @@ type Event struct {
 	ChannelRef  string `json:"channel_ref"`
 	Refunded    *int64 `json:"refunded"`     // including this event; nil if unknown
 	PayerAmount *int64 `json:"payer_amount"` // nil if unknown
+	Wallet      string `json:"wallet"`       // empty unless a wallet paid the payment
 
 	LinkID      string            `json:"link_id"`
 	CodeID      string            `json:"code_id"`

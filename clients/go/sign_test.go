@@ -62,7 +62,7 @@ func TestFreeText(t *testing.T) {
 }
 
 func TestWebhook(t *testing.T) {
-	const body = `{"type":"payment.paid","timestamp":"2026-12-28T20:38:34.178Z","data":{"amount":5,"new":1}}`
+	const body = `{"type":"payment.paid","timestamp":"2026-12-28T20:38:34.178Z","data":{"amount":5,"wallet":"alipay","new":1}}`
 	encode := base64.StdEncoding.EncodeToString
 	verify := func(secret, signer, received string, age int64) (*Event, error) {
 		sent := fmt.Sprint(time.Now().Unix() - age)
@@ -70,7 +70,7 @@ func TestWebhook(t *testing.T) {
 		header := http.Header{"Webhook-Id": {"7"}, "Webhook-Timestamp": {sent}, "Webhook-Signature": {signatures}}
 		return VerifyWebhook("whsec_"+encode([]byte(secret)), header, []byte(received))
 	}
-	if e, err := verify("a", "a", body, 0); err != nil || e.ID != "7" || e.Type != "payment.paid" || e.Amount != 5 {
+	if e, err := verify("a", "a", body, 0); err != nil || e.ID != "7" || e.Type != "payment.paid" || e.Amount != 5 || e.Wallet != "alipay" {
 		t.Errorf("%+v, %v", e, err)
 	}
 	for _, c := range []struct {

@@ -18,7 +18,6 @@ const (
 
 // SigningRequest asks a payer to sign an agreement without paying.
 type SigningRequest struct {
-	_         struct{}          // rules out unkeyed literals
 	MchID     string            `json:"-"`
 	SigningID string            `json:"-"` // yours, and new for each signing
 	Form      SigningForm       `json:"offer"`
@@ -29,11 +28,10 @@ type SigningRequest struct {
 
 // SigningRef names an agreement that is signed without a payment. Store all its fields.
 type SigningRef struct {
-	_         struct{} // rules out unkeyed literals
-	MchID     string   `json:"mch_id"`
-	SigningID string   `json:"signing_id"`
-	Scene     string   `json:"sign_scene"`
-	Account   string   `json:"account"`
+	MchID     string `json:"mch_id"`
+	SigningID string `json:"signing_id"`
+	Scene     string `json:"sign_scene"`
+	Account   string `json:"account"`
 }
 
 // Signing is an agreement that is signed without a payment.

@@ -52,13 +52,3 @@ func VerifyWebhook(secret string, header http.Header, body []byte) (*Event, erro
 	event.ID, event.Type, event.Time = id, message.Type, message.Timestamp
 	return event, nil
 }
-
-// WebhookWallet returns the wallet that took a payment, from a body that [VerifyWebhook] has
-// accepted. It is empty unless a wallet paid it.
-func WebhookWallet(body []byte) string {
-	var message struct{ Data struct{ Wallet string } }
-	if json.Unmarshal(body, &message) != nil {
-		return ""
-	}
-	return message.Data.Wallet
-}

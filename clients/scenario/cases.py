@@ -205,7 +205,7 @@ async def signing(driver: Driver, cluster: Cluster) -> None:
 async def renewal(driver: Driver) -> None:
     order = recurring(driver, f"400012{random.getrandbits(48)}", "wechatpay")
     expect(await order.call("pay"), result="ok")
-    reply = await order.call("query_recurring")
+    reply = await order.call("query")
     # On a busy machine, the simulator's short day may be over.
     if reply.get("state") == "PROCESSING" and reply["executes_by"] < now_ms() + 35 * 3_600_000:
         raise Failure(f"no deadline in {reply}")

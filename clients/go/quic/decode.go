@@ -56,6 +56,7 @@ func (res *response) payment() payswitch.Payment {
 		p.Amount, p.Currency, p.Replayed = 0, "", false
 	}
 	p.PayerAmount = parts.part(partPayerAmount).optionalAmount()
+	p.Wallet, p.ExecutesBy = parts.part(partPayerWallet).text(), payswitch.UnixMilli(parts.part(partExecutesBy).i64())
 	p.RetryAdvice = named(retryAdvice, parts.part(partRetryAdvice).u8())
 	offer := parts.part(partOffer)
 	if kind, until := offer.u8(), offer.i64(); !offer.short {
@@ -79,10 +80,6 @@ func (res *response) store(request *call.Request, result any) {
 	f, state := &res.fields, named(refundStates, res.state)
 	final := state == payswitch.RefundSuccess || state == payswitch.RefundFailed
 	switch result := result.(type) {
-	case *payswitch.WalletPayment:
-		result.Payment, result.Wallet = res.payment(), res.parts.part(partPayerWallet).text()
-	case *payswitch.RecurringPayment:
-		result.Payment, result.ExecutesBy = res.payment(), payswitch.UnixMilli(res.parts.part(partExecutesBy).i64())
 	case *payswitch.Refund:
 		*result = payswitch.Refund{
 			MchID: f.MchID, OutTradeNo: f.OutTradeNo, OutRefundNo: request.OutRefundNo,
@@ -154,6 +151,7 @@ func decodeEvent(body []byte) (*payswitch.Event, error) {
 		ChannelRef:  r.part(partChannelRef).text(),
 		Origin:      named(origins, r.part(partRefundOrigin).u8()),
 		PayerAmount: r.part(partPayerAmount).optionalAmount(),
+		Wallet:      r.part(partPayerWallet).text(),
 		Refunded:    r.part(partRefunded).optionalAmount(),
 		LinkID:      r.part(partLinkID).text(),
 		CodeID:      r.part(partCodeID).text(),

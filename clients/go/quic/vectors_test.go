@@ -153,11 +153,11 @@ func TestRetryAdviceIsThatOfTheHTTPAPI(t *testing.T) {
 	}
 }
 
-func TestWallet(t *testing.T) {
-	res := response{parts: reader{rest: []byte("\x28\x07\x00\x06alipay")}}
-	var paid payswitch.WalletPayment
-	res.store(&call.Request{}, &paid)
-	expect(t, paid.Wallet, "alipay")
+func TestWalletAndDeadline(t *testing.T) {
+	result, _ := decode(frame{kind: 0x90, body: reply(0, 3).part(40, 7).text("alipay").part(46, 8).u64(7)})
+	payment := result.(*payswitch.Payment)
+	event, _ := decodeEvent(paidEvent(1).part(40, 7).text("alipay"))
+	expect(t, []any{payment.Wallet, payment.ExecutesBy, event.Wallet}, "[alipay 7 alipay]")
 }
 
 func TestRejectionsNameTheirCause(t *testing.T) {

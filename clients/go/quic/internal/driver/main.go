@@ -242,8 +242,6 @@ func (d *driver) run(ctx context.Context, r request) (any, error) {
 		return d.SendSigningNotice(ctx, r.signing(), r.Amount)
 	case "cancel_signing":
 		return d.CancelSigning(ctx, r.signing())
-	case "query_recurring":
-		return d.QueryRecurring(ctx, r.MchID, r.OutTradeNo)
 	case "portal_session":
 		r.Portal.MchID = r.MchID
 		return d.CreatePortalSession(ctx, r.Portal)

@@ -107,7 +107,6 @@ final class Driver {
       case "capture":
         return client.captureAsync(c.mchId, c.outTradeNo, c.amount, c.currency);
       case "query":
-      case "query_recurring":
         return client.queryAsync(c.mchId, c.outTradeNo);
       case "wait":
         return client.waitPaymentAsync(c.mchId, c.outTradeNo);
