@@ -117,10 +117,10 @@ func expect(t *testing.T, got, want string) {
 	}
 }
 
-func TestPaymentsHaveTheirWalletAndDeadline(t *testing.T) {
-	body := strings.Replace(paidBody, `"added":[1]`, `"wallet":"alipay","executes_by":7`, 1)
+func TestPaymentsHaveTheirWalletDeadlineAndAdvice(t *testing.T) {
+	body := strings.Replace(paidBody, `"added":[1]`, `"wallet":"alipay","executes_by":7,"advice":"wait"`, 1)
 	got, err := connect(t, serve(t, respond(200, "application/json", body))).Query(background, "m", "o")
-	if err != nil || got.Wallet != "alipay" || got.ExecutesBy != 7 {
+	if err != nil || got.Wallet != "alipay" || got.ExecutesBy != 7 || got.Advice != "wait" {
 		t.Error(got, err)
 	}
 }

@@ -48,6 +48,7 @@ type Payment struct {
 	Offer         *Offer    `json:"offer"`
 	Wallet        string    `json:"wallet"`      // such as "wechatpay" or "alipay"; empty unless a wallet paid it
 	ExecutesBy    UnixMilli `json:"executes_by"` // the deadline of a recurring charge that is waiting
+	Advice        string    `json:"advice"`      // for humans: why the payment waits, and what to do
 }
 
 // OfferKind says how to use an offer's data.
@@ -96,6 +97,7 @@ type Refund struct {
 	Refunding     int64       `json:"refunding"`
 	FinishedAt    UnixMilli   `json:"finished_at"`
 	ChannelRef    string      `json:"channel_ref"`
+	Advice        string      `json:"advice"` // for humans: what to do if the merchant's balance is too low
 }
 
 // Share is the current state of a share or finish.

@@ -45,6 +45,9 @@ func readResponse(body []byte, request *call.Request) (response, bool) {
 	return res, !r.short && (res.code != 0 || res.state != 0)
 }
 
+// detail is the cause of a rejection, or the advice in a result.
+func (res *response) detail() string { return string(res.parts.part(partDetail).rest) }
+
 func (res *response) payment() payswitch.Payment {
 	p, parts := res.fields, &res.parts
 	p.State = named(states, res.state)
@@ -71,6 +74,7 @@ func (res *response) payment() payswitch.Payment {
 func (res *response) store(request *call.Request, result any) {
 	if payment, ok := result.(*payswitch.Payment); ok {
 		*payment = res.payment()
+		payment.Advice = res.detail()
 		// A paid payment stays paid while the refund that reverses it is open.
 		if request.Op == call.Reverse && payment.State == payswitch.StatePaid {
 			payment.Final = payment.Refunded > 0 && payment.Refunding == 0
@@ -85,7 +89,7 @@ func (res *response) store(request *call.Request, result any) {
 			MchID: f.MchID, OutTradeNo: f.OutTradeNo, OutRefundNo: request.OutRefundNo,
 			State: state, Final: final, Reason: f.Reason, Replayed: f.Replayed,
 			Amount: f.Amount, Currency: f.Currency, FinishedAt: f.FinishedAt, ChannelRef: f.ChannelRef,
-			TransactionID: f.TransactionID, Refunded: f.Refunded, Refunding: f.Refunding,
+			TransactionID: f.TransactionID, Refunded: f.Refunded, Refunding: f.Refunding, Advice: res.detail(),
 		}
 	case *payswitch.Share:
 		*result = payswitch.Share{
@@ -97,7 +101,9 @@ func (res *response) store(request *call.Request, result any) {
 }
 
 func (res *response) failure(request *call.Request) *call.Failure {
-	problem := payswitch.Problem{RetryAfter: res.retryAfter, Field: res.parts.part(partFieldAtFault).text()}
+	problem := payswitch.Problem{
+		RetryAfter: res.retryAfter, Field: res.parts.part(partFieldAtFault).text(), Detail: res.detail(),
+	}
 	if res.state != 0 && !request.Op.IsRefund() && !request.Op.IsShare() {
 		problem.Payment = new(res.payment())
 	}

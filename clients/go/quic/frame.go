@@ -46,6 +46,7 @@ const (
 	partExisting     = 34
 	partForcedOut    = 35
 	partPayerWallet  = 40
+	partDetail       = 41
 	partExecutesBy   = 46
 )
 

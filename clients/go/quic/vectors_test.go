@@ -165,6 +165,13 @@ func TestRejectionsNameTheirCause(t *testing.T) {
 	expect(t, failure.Err, "payswitch: rejected: NO_ROUTE: no 茶")
 }
 
+func TestResultsHaveTheirAdvice(t *testing.T) {
+	payment, _ := decode(frame{kind: 0x90, body: reply(0, 1).part(41, 4).raw("wait")})
+	expect(t, payment.(*payswitch.Payment).Advice, "wait")
+	refund, _ := decode(frame{kind: 0x92, body: reply(0, 1)[:50].raw("CNY").u8(0).text("").part(41, 6).raw("top up")})
+	expect(t, refund.(*payswitch.Refund).Advice, "top up")
+}
+
 func TestOpenReversalIsNotFinal(t *testing.T) {
 	isFinal := func(op call.Op, refunded, refunding int64) bool {
 		res := response{state: 3, fields: payswitch.Payment{TransactionID: "1", Amount: 5, Refunded: refunded, Refunding: refunding}}

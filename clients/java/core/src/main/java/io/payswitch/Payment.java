@@ -40,6 +40,11 @@ public final class Payment extends Transaction {
     return Values.time(data.executesBy);
   }
 
+  /** Returns a text for humans about why the payment waits, and what to do. */
+  public Optional<String> getAdvice() {
+    return Optional.ofNullable(data.advice);
+  }
+
   /** Returns the total of completed refunds. */
   public long getRefunded() {
     return Values.amount(data.refunded).orElse(0);

@@ -1,6 +1,7 @@
 package io.payswitch;
 
 import io.payswitch.internal.Snapshot;
+import java.util.Optional;
 
 /** A refund at the time of a response. */
 public final class Refund extends Transaction {
@@ -34,5 +35,10 @@ public final class Refund extends Transaction {
   /** Returns the total of the payment's open refunds. */
   public long getRefunding() {
     return data.refunding;
+  }
+
+  /** Returns a text for humans about what to do if the merchant's balance is too low. */
+  public Optional<String> getAdvice() {
+    return Optional.ofNullable(data.advice);
   }
 }

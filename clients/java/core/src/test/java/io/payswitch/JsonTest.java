@@ -104,6 +104,8 @@ class JsonTest {
   void applicationsBuildResultsAndErrors() {
     assertEquals(PaymentState.PAID, Payment.fromJson("{'state':'PAID'}").getState());
     assertEquals(5, Refund.fromJson("{'amount':5}").getAmount());
+    assertEquals(Optional.of("a"), Payment.fromJson("{'advice':'a'}").getAdvice());
+    assertEquals(Optional.of("a"), Refund.fromJson("{'advice':'a'}").getAdvice());
     assertEquals("s", Share.fromJson("{'out_share_no':'s'}").getOutShareNo());
     assertEquals(Link.State.OPEN, Link.fromJson("{'state':'OPEN'}").getState());
     assertEquals("u", NewLink.fromJson("{'url':'u'}").getUrl());

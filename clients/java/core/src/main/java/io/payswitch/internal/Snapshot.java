@@ -36,6 +36,7 @@ public final class Snapshot {
   public String retryAdvice;
   public OfferFields offer;
   public long executesBy;
+  public String advice;
 
   // Agreements.
   public String agreementNo;

@@ -38,6 +38,7 @@ final class Decoder {
   private static final int EXISTING = 34;
   private static final int FORCED_OUT = 35;
   private static final int PAYER_WALLET = 40;
+  private static final int DETAIL = 41;
   private static final int EXECUTES_BY = 46;
 
   private static final Set<String> FINAL = Set.of("PAID", "FAILED", "CLOSED", "SUCCESS");
@@ -72,11 +73,14 @@ final class Decoder {
     }
     int code = in.readUnsignedShortLE();
     boolean reported = transaction(request) != null;
+    String detail = part(DETAIL, content -> content.toString(UTF_8), null);
     if (code == 0) {
+      value.advice = detail;
       reply.value = value;
       return reported ? reply : Reply.unanswered("a response without a state for this order", null);
     }
     classify(code);
+    reply.detail = detail;
     // The ID belongs to a payment link, which may be paid.
     reply.inDoubt |= part(LINK, ByteBuf::readBoolean, false);
     reply.field = part(FIELD_AT_FAULT, Decoder::text, null);

@@ -248,6 +248,13 @@ class CodecTest {
   }
 
   @Test
+  void resultsHaveTheirAdvice() throws IOException {
+    ByteBuf frame = Vectors.frame("pay: paid").writeByte(41).writeShortLE(4);
+    frame.writeCharSequence("wait", UTF_8);
+    assertEquals("wait", decode(frame).value.advice);
+  }
+
+  @Test
   void eventsCarryTheirContext() throws IOException {
     byte[] parts = Text.unhex("0508000101610425323562" + "200200016c" + "2102000163" + "13010002");
     Event event =
