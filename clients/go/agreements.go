@@ -32,13 +32,13 @@ type Agreement struct {
 // payment's tag "to.alipay.sign_scene" or "to.wechatpay.sign_plan". Agreements need HTTP, with a
 // token or client certificate.
 func (c *Client) QueryAgreement(ctx context.Context, mchID, outTradeNo, scene string) (*Agreement, error) {
-	return do[Agreement](ctx, c, agreement(call.QueryAgreement, mchID, outTradeNo, scene))
+	return c.do[Agreement](ctx, agreement(call.QueryAgreement, mchID, outTradeNo, scene))
 }
 
 // CancelAgreement ends a payment's agreement. It is safe to repeat after any error.
 // Unless the state is ENDED, cancel again later.
 func (c *Client) CancelAgreement(ctx context.Context, mchID, outTradeNo, scene string) (*Agreement, error) {
-	return do[Agreement](ctx, c, agreement(call.CancelAgreement, mchID, outTradeNo, scene))
+	return c.do[Agreement](ctx, agreement(call.CancelAgreement, mchID, outTradeNo, scene))
 }
 
 // SendAgreementNotice has WeChat Pay notify the payer of a renewal of at most this amount, in fen.
@@ -46,7 +46,7 @@ func (c *Client) CancelAgreement(ctx context.Context, mchID, outTradeNo, scene s
 func (c *Client) SendAgreementNotice(ctx context.Context, mchID, outTradeNo, plan string, amount int64) (*Agreement, error) {
 	r := agreement(call.AgreementNotice, mchID, outTradeNo, plan)
 	r.Amount = amount
-	return do[Agreement](ctx, c, r)
+	return c.do[Agreement](ctx, r)
 }
 
 func agreement(op call.Op, mchID, outTradeNo, scene string) *call.Request {

@@ -86,44 +86,44 @@ func shareQuery(mchID, outTradeNo, id string) *call.Request {
 
 // Pay creates a payment. If the result is not final, show its offer, if any, and [Client.Wait].
 func (c *Client) Pay(ctx context.Context, r PaymentRequest) (*Payment, error) {
-	return do[Payment](ctx, c, r.request(call.Pay))
+	return c.do[Payment](ctx, r.request(call.Pay))
 }
 
 // Authorise reserves an amount for [Client.Capture].
 func (c *Client) Authorise(ctx context.Context, r PaymentRequest) (*Payment, error) {
-	return do[Payment](ctx, c, r.request(call.Authorise))
+	return c.do[Payment](ctx, r.request(call.Authorise))
 }
 
 // Capture takes an authorised amount, and releases the rest.
 func (c *Client) Capture(ctx context.Context, r CaptureRequest) (*Payment, error) {
 	request := order(call.Capture, r.MchID, r.OutTradeNo)
 	request.Amount, request.Currency = r.Amount, r.Currency
-	return do[Payment](ctx, c, request)
+	return c.do[Payment](ctx, request)
 }
 
 // Query returns a payment. CodeOrderNotFound does not settle an unknown outcome, because the
 // request may still be in transit.
 func (c *Client) Query(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
-	return do[Payment](ctx, c, order(call.Query, mchID, outTradeNo))
+	return c.do[Payment](ctx, order(call.Query, mchID, outTradeNo))
 }
 
 // Refresh is like [Client.Query], and also has the provider queried if the payment is in doubt.
 func (c *Client) Refresh(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
 	request := order(call.Query, mchID, outTradeNo)
 	request.Refresh = true
-	return do[Payment](ctx, c, request)
+	return c.do[Payment](ctx, request)
 }
 
 // Wait returns a payment once it is final or authorised. At the deadline, or if the server rejects
 // the query, the outcome is unknown.
 func (c *Client) Wait(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
-	return poll(ctx, c, order(call.Query, mchID, outTradeNo), call.WatchOutcome, isSettled)
+	return c.poll(ctx, order(call.Query, mchID, outTradeNo), call.WatchOutcome, isSettled)
 }
 
 // WaitForOffer is like [Client.Wait], and also returns once the payer must act.
 func (c *Client) WaitForOffer(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
 	done := func(p *Payment) bool { return isSettled(p) || p.State == StateWaitPayer }
-	return poll(ctx, c, order(call.Query, mchID, outTradeNo), call.WatchOffer, done)
+	return c.poll(ctx, order(call.Query, mchID, outTradeNo), call.WatchOffer, done)
 }
 
 func isSettled(p *Payment) bool { return p.Final || p.State == StateAuthorised }
@@ -131,19 +131,19 @@ func isSettled(p *Payment) bool { return p.Final || p.State == StateAuthorised }
 // ClosePayment cancels an unpaid payment or an authorisation. Its order ID stays closed, even if
 // the payment has not arrived yet.
 func (c *Client) ClosePayment(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
-	return do[Payment](ctx, c, order(call.Close, mchID, outTradeNo))
+	return c.do[Payment](ctx, order(call.Close, mchID, outTradeNo))
 }
 
 // Reverse closes an unpaid payment, or refunds a paid one in full. Repeat the call until its
 // result is final: a paid one stays StatePaid, so [Client.Wait] would not wait for the refund.
 // CodeOrderPaid means that the provider declined the refund.
 func (c *Client) Reverse(ctx context.Context, mchID, outTradeNo string) (*Payment, error) {
-	return do[Payment](ctx, c, order(call.Reverse, mchID, outTradeNo))
+	return c.do[Payment](ctx, order(call.Reverse, mchID, outTradeNo))
 }
 
 // Refund creates a refund. If the result is not final, call [Client.WaitRefund].
 func (c *Client) Refund(ctx context.Context, r RefundRequest) (*Refund, error) {
-	return do[Refund](ctx, c, &call.Request{
+	return c.do[Refund](ctx, &call.Request{
 		Op: call.Refund, MchID: r.MchID, OutTradeNo: r.OutTradeNo, OutRefundNo: r.OutRefundNo,
 		Amount: r.Amount, Currency: r.Currency, Reason: r.Reason,
 	})
@@ -151,18 +151,18 @@ func (c *Client) Refund(ctx context.Context, r RefundRequest) (*Refund, error) {
 
 // QueryRefund returns a refund.
 func (c *Client) QueryRefund(ctx context.Context, mchID, outTradeNo, outRefundNo string) (*Refund, error) {
-	return do[Refund](ctx, c, refundQuery(mchID, outTradeNo, outRefundNo))
+	return c.do[Refund](ctx, refundQuery(mchID, outTradeNo, outRefundNo))
 }
 
 // WaitRefund returns a refund once it is final.
 func (c *Client) WaitRefund(ctx context.Context, mchID, outTradeNo, outRefundNo string) (*Refund, error) {
 	done := func(r *Refund) bool { return r.Final }
-	return poll(ctx, c, refundQuery(mchID, outTradeNo, outRefundNo), call.WatchOutcome, done)
+	return c.poll(ctx, refundQuery(mchID, outTradeNo, outRefundNo), call.WatchOutcome, done)
 }
 
 // Share creates a share or finish. If the result is not final, call [Client.WaitShare].
 func (c *Client) Share(ctx context.Context, r ShareRequest) (*Share, error) {
-	return do[Share](ctx, c, &call.Request{
+	return c.do[Share](ctx, &call.Request{
 		Op: call.Share, MchID: r.MchID, OutTradeNo: r.OutTradeNo, OutShareNo: r.OutShareNo,
 		Amount: r.Amount, Currency: r.Currency, Receiver: r.Receiver,
 		Description: r.Description, Finish: r.Finish,
@@ -171,18 +171,18 @@ func (c *Client) Share(ctx context.Context, r ShareRequest) (*Share, error) {
 
 // QueryShare returns a share or finish.
 func (c *Client) QueryShare(ctx context.Context, mchID, outTradeNo, outShareNo string) (*Share, error) {
-	return do[Share](ctx, c, shareQuery(mchID, outTradeNo, outShareNo))
+	return c.do[Share](ctx, shareQuery(mchID, outTradeNo, outShareNo))
 }
 
 // WaitShare returns a share or finish once it is final, which can take over a minute.
 func (c *Client) WaitShare(ctx context.Context, mchID, outTradeNo, outShareNo string) (*Share, error) {
 	done := func(s *Share) bool { return s.Final }
-	return poll(ctx, c, shareQuery(mchID, outTradeNo, outShareNo), call.WatchOutcome, done)
+	return c.poll(ctx, shareQuery(mchID, outTradeNo, outShareNo), call.WatchOutcome, done)
 }
 
 // CreateLink creates a payment link. Links need HTTP, with a token or client certificate.
 func (c *Client) CreateLink(ctx context.Context, r LinkRequest) (*LinkURL, error) {
-	return do[LinkURL](ctx, c, &call.Request{
+	return c.do[LinkURL](ctx, &call.Request{
 		Op: call.CreateLink, MchID: r.MchID, OutTradeNo: r.ID, Amount: r.Amount, Currency: r.Currency,
 		Subject: r.Subject, TimeExpire: r.TimeExpire.UnixMilli(), ReturnURL: r.ReturnURL, Tags: r.Tags,
 	})
@@ -190,10 +190,10 @@ func (c *Client) CreateLink(ctx context.Context, r LinkRequest) (*LinkURL, error
 
 // QueryLink returns a payment link.
 func (c *Client) QueryLink(ctx context.Context, mchID, id string) (*Link, error) {
-	return do[Link](ctx, c, order(call.QueryLink, mchID, id))
+	return c.do[Link](ctx, order(call.QueryLink, mchID, id))
 }
 
 // CloseLink cancels a payment link. The result is LinkPaid if the payer was first.
 func (c *Client) CloseLink(ctx context.Context, mchID, id string) (*Link, error) {
-	return do[Link](ctx, c, order(call.CloseLink, mchID, id))
+	return c.do[Link](ctx, order(call.CloseLink, mchID, id))
 }

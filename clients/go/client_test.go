@@ -22,8 +22,7 @@ import (
 const paidBody = `{"state":"PAID","final":true,"mch_id":"m","out_trade_no":"o","added":[1]}`
 
 var (
-	background = context.Background()
-	purchase   = PaymentRequest{
+	purchase = PaymentRequest{
 		MchID: "m", OutTradeNo: "o", Amount: 1, Currency: "CNY", Method: MethodCard, Scene: SceneWeb,
 		TimeExpire: time.UnixMilli(1), Tags: map[string]string{"a": "1", "b": "2"},
 	}
@@ -92,7 +91,7 @@ func unreachable(t *testing.T) string { return strings.Replace(serve(t), "http",
 
 func connect(t *testing.T, urls ...string) *Client {
 	key, _ := HMACKey(1, make([]byte, 32))
-	client, err := NewHTTP(HTTPConfig{URLs: urls, Options: Options{Keys: func(string) []Key { return []Key{key} }}})
+	client, err := NewHTTP(HTTPConfig{URLs: urls, Keys: func(string) []Key { return []Key{key} }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,10 +100,10 @@ func connect(t *testing.T, urls ...string) *Client {
 }
 
 func outcome(p *Payment, err error) string {
-	if rejected := new(RejectedError); errors.As(err, &rejected) {
+	if rejected, ok := errors.AsType[*RejectedError](err); ok {
 		return strings.TrimSpace(string(rejected.Code) + " " + rejected.Field)
 	}
-	if errors.As(err, new(*OutcomeUnknownError)) {
+	if _, ok := errors.AsType[*OutcomeUnknownError](err); ok {
 		return "unknown"
 	}
 	return string(p.State)
@@ -119,7 +118,7 @@ func expect(t *testing.T, got, want string) {
 
 func TestPaymentsHaveTheirWalletDeadlineAndAdvice(t *testing.T) {
 	body := strings.Replace(paidBody, `"added":[1]`, `"wallet":"alipay","executes_by":7,"advice":"wait"`, 1)
-	got, err := connect(t, serve(t, respond(200, "application/json", body))).Query(background, "m", "o")
+	got, err := connect(t, serve(t, respond(200, "application/json", body))).Query(t.Context(), "m", "o")
 	if err != nil || got.Wallet != "alipay" || got.ExecutesBy != 7 || got.Advice != "wait" {
 		t.Error(got, err)
 	}
@@ -155,8 +154,8 @@ func TestThreeResults(t *testing.T) {
 		"Retry-After date":  {script{withHeader("Retry-After", tomorrow, html502)}, "unknown", "unknown"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			expect(t, outcome(connect(t, serve(t, c.steps...)).Pay(background, purchase)), c.pay)
-			expect(t, outcome(connect(t, serve(t, c.steps...)).Query(background, "m", "o")), c.query)
+			expect(t, outcome(connect(t, serve(t, c.steps...)).Pay(t.Context(), purchase)), c.pay)
+			expect(t, outcome(connect(t, serve(t, c.steps...)).Query(t.Context(), "m", "o")), c.query)
 		})
 	}
 }
@@ -170,14 +169,14 @@ func TestRetriesKeepTheContent(t *testing.T) {
 			next(w, r)
 		}
 	}
-	connect(t, serve(t, record(reset), record(stale), record(paid))).Pay(background, purchase)
+	connect(t, serve(t, record(reset), record(stale), record(paid))).Pay(t.Context(), purchase)
 	first := <-sent
 	expect(t, <-sent, first)
 	expect(t, <-sent, first)
 }
 
 func TestPaymentsAreRetriedUntilTheirDeadline(t *testing.T) {
-	ctx, cancel := context.WithTimeout(background, time.Hour)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
 	defer time.AfterFunc(200*time.Millisecond, cancel).Stop() // ends the pause before the retry
 	client := New(pausing{}, Options{})
@@ -203,7 +202,7 @@ func TestLongCallsRenewTheirTimestamp(t *testing.T) {
 		}
 	}
 	client := connect(t, serve(t, record(stale), record(busy), stale, paid))
-	expect(t, outcome(client.Pay(background, purchase)), "PAID")
+	expect(t, outcome(client.Pay(t.Context(), purchase)), "PAID")
 	if <-sent == <-sent {
 		t.Error("the stale timestamp was sent again")
 	}
@@ -218,12 +217,12 @@ func TestOnlyUnsignedPaymentsNeedNoExpiry(t *testing.T) {
 	}))
 	r := purchase
 	r.TimeExpire = time.Time{}
-	expect(t, outcome(client.Pay(background, r)), "INVALID_FIELD time_expire")
+	expect(t, outcome(client.Pay(t.Context(), r)), "INVALID_FIELD time_expire")
 	client.options.Keys = nil
-	expect(t, outcome(client.Authorise(background, r)), "INVALID_FIELD time_expire")
-	_, err := client.CreateLink(background, LinkRequest{MchID: "m", ID: "l", Amount: 1, Currency: "CNY"})
+	expect(t, outcome(client.Authorise(t.Context(), r)), "INVALID_FIELD time_expire")
+	_, err := client.CreateLink(t.Context(), LinkRequest{MchID: "m", ID: "l", Amount: 1, Currency: "CNY"})
 	expect(t, outcome(nil, err), "INVALID_FIELD time_expire")
-	expect(t, outcome(client.Pay(background, r)), "PAID")
+	expect(t, outcome(client.Pay(t.Context(), r)), "PAID")
 }
 
 func TestConflictWithAPaidPaymentIsARejection(t *testing.T) {
@@ -234,18 +233,18 @@ func TestConflictWithAPaidPaymentIsARejection(t *testing.T) {
 	withPayment, bare := conflict(`,"existing":`+paidBody), conflict("")
 	client := connect(t, serve(t, withPayment, conflict(`,"field":"amount"`), bare,
 		reset, withPayment, bare))
-	expect(t, outcome(client.Pay(background, purchase)), "IDEMPOTENCY_CONFLICT")
-	expect(t, outcome(client.Pay(background, purchase)), "IDEMPOTENCY_CONFLICT amount")
-	expect(t, outcome(client.Capture(background, CaptureRequest{"m", "o", 1, "CNY"})), "IDEMPOTENCY_CONFLICT")
-	expect(t, outcome(client.Pay(background, purchase)), "unknown")
-	expect(t, outcome(client.ClosePayment(background, "m", "o")), "unknown")
+	expect(t, outcome(client.Pay(t.Context(), purchase)), "IDEMPOTENCY_CONFLICT")
+	expect(t, outcome(client.Pay(t.Context(), purchase)), "IDEMPOTENCY_CONFLICT amount")
+	expect(t, outcome(client.Capture(t.Context(), CaptureRequest{MchID: "m", OutTradeNo: "o", Amount: 1, Currency: "CNY"})), "IDEMPOTENCY_CONFLICT")
+	expect(t, outcome(client.Pay(t.Context(), purchase)), "unknown")
+	expect(t, outcome(client.ClosePayment(t.Context(), "m", "o")), "unknown")
 }
 
 func TestFailover(t *testing.T) {
-	expect(t, outcome(connect(t, unreachable(t), serve(t, expired)).Pay(background, purchase)), "EXPIRED")
+	expect(t, outcome(connect(t, unreachable(t), serve(t, expired)).Pay(t.Context(), purchase)), "EXPIRED")
 	client := connect(t, serve(t, html502), serve(t, paid, paid))
 	for range 2 {
-		expect(t, outcome(client.Pay(background, purchase)), "PAID")
+		expect(t, outcome(client.Pay(t.Context(), purchase)), "PAID")
 	}
 }
 
@@ -253,23 +252,23 @@ func TestOneCallersLimitMovesNoOtherCall(t *testing.T) {
 	limited := respond(503, "application/problem+json", `{"code":"CHANNEL_UNAVAILABLE","money":"no","again":"same"}`)
 	client := connect(t, serve(t, limited, paid), serve(t))
 	client.options.FailFast = true
-	expect(t, outcome(client.Pay(background, purchase)), "CHANNEL_UNAVAILABLE")
-	expect(t, outcome(client.Pay(background, purchase)), "PAID")
+	expect(t, outcome(client.Pay(t.Context(), purchase)), "CHANNEL_UNAVAILABLE")
+	expect(t, outcome(client.Pay(t.Context(), purchase)), "PAID")
 }
 
 func TestNothingSent(t *testing.T) {
 	client := connect(t, unreachable(t))
 	client.options.Timeout = 50 * time.Millisecond
-	expect(t, outcome(client.Pay(background, purchase)), "NO_SITE")
+	expect(t, outcome(client.Pay(t.Context(), purchase)), "NO_SITE")
 	client.Close()
-	if _, err := client.Pay(background, purchase); !errors.Is(err, ErrClosed) {
+	if _, err := client.Pay(t.Context(), purchase); !errors.Is(err, ErrClosed) {
 		t.Error(err)
 	}
 }
 
 // An errgroup cancels its calls with the first one's error as the cause.
 func TestCancellationByAnotherCallsRejection(t *testing.T) {
-	ctx, cancel := context.WithCancelCause(background)
+	ctx, cancel := context.WithCancelCause(t.Context())
 	client := connect(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
 		cancel(fmt.Errorf("another order: %w", invalid("amount", "")))
 		hang(w, r)
@@ -289,7 +288,7 @@ func TestWait(t *testing.T) {
 			open(w, r)
 		}
 	}
-	ctx, cancel := context.WithCancel(background)
+	ctx, cancel := context.WithCancel(t.Context())
 	cancels := func(w http.ResponseWriter, r *http.Request) { cancel(); open(w, r) }
 	client := connect(t, serve(t, prefers("wait-for-offer=10"), prefers("wait=10"), paid, cancels))
 	expect(t, outcome(client.WaitForOffer(ctx, "m", "o")), "WAIT_PAYER")
@@ -298,7 +297,7 @@ func TestWait(t *testing.T) {
 }
 
 func TestFailedWaitNamesTheLastState(t *testing.T) {
-	ctx, cancel := context.WithTimeout(background, pollWait)
+	ctx, cancel := context.WithTimeout(t.Context(), pollWait)
 	defer cancel()
 	open := func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Prefer") == "wait=10" {
@@ -314,9 +313,9 @@ func TestFailedWaitNamesTheLastState(t *testing.T) {
 func TestRejectionsNameTheFieldOnceAndTheRule(t *testing.T) {
 	body := `{"code":"INVALID_FIELD","money":"no","field":"scene","detail":"scene: unknown"}`
 	client := connect(t, serve(t, respond(400, "application/problem+json", body)))
-	_, err := client.Query(background, "m", strings.Repeat("x", 36))
+	_, err := client.Query(t.Context(), "m", strings.Repeat("x", 36))
 	expect(t, fmt.Sprint(err), "payswitch: rejected: INVALID_FIELD (out_trade_no): must be 1 to 32 letters, digits or _-|*")
-	_, err = client.Pay(background, purchase)
+	_, err = client.Pay(t.Context(), purchase)
 	expect(t, fmt.Sprint(err), "payswitch: rejected: INVALID_FIELD (scene): unknown")
 }
 
@@ -324,8 +323,8 @@ func TestRejectedWaitIsUnknown(t *testing.T) {
 	for _, code := range []string{"UNAUTHORISED", "ORDER_NOT_FOUND"} {
 		rejects := problem(code, "no", "never")
 		client := connect(t, serve(t, rejects, rejects))
-		expect(t, outcome(client.Wait(background, "m", "o")), "unknown")
-		expect(t, outcome(client.WaitForOffer(background, "m", "o")), "unknown")
+		expect(t, outcome(client.Wait(t.Context(), "m", "o")), "unknown")
+		expect(t, outcome(client.WaitForOffer(t.Context(), "m", "o")), "unknown")
 	}
 }
 
@@ -344,7 +343,7 @@ func TestInvalidRequestsAreNotSent(t *testing.T) {
 	} {
 		r := purchase
 		spoil(&r)
-		expect(t, outcome(client.Pay(background, r)), "INVALID_FIELD "+field)
+		expect(t, outcome(client.Pay(t.Context(), r)), "INVALID_FIELD "+field)
 	}
 }
 
@@ -353,21 +352,21 @@ func TestFailFast(t *testing.T) {
 		limited := problem(code, "no", "same")
 		client := connect(t, serve(t, problem("DRAINING", "no", "same"), limited, limited))
 		client.options.FailFast = true
-		expect(t, outcome(client.Pay(background, purchase)), code)
-		expect(t, outcome(client.Query(background, "m", "o")), "unknown")
+		expect(t, outcome(client.Pay(t.Context(), purchase)), code)
+		expect(t, outcome(client.Query(t.Context(), "m", "o")), "unknown")
 	}
 	client := connect(t, serve(t, html502, busy, paid, busy, paid, busy, paid))
 	client.options.FailFast = true
-	expect(t, outcome(client.Pay(background, purchase)), "PAID")
-	expect(t, outcome(client.Resumed().Pay(background, purchase)), "PAID")
-	expect(t, outcome(client.Wait(background, "m", "o")), "PAID")
+	expect(t, outcome(client.Pay(t.Context(), purchase)), "PAID")
+	expect(t, outcome(client.Resumed().Pay(t.Context(), purchase)), "PAID")
+	expect(t, outcome(client.Wait(t.Context(), "m", "o")), "PAID")
 }
 
 // A slow machine only lengthens the pause.
 func TestLimitsAreRetriedSlowly(t *testing.T) {
 	for _, code := range []string{"RATE_LIMITED", "CHANNEL_UNAVAILABLE"} {
 		client, start := connect(t, serve(t, problem(code, "no", "same"), paid)), time.Now()
-		expect(t, outcome(client.Pay(background, purchase)), "PAID")
+		expect(t, outcome(client.Pay(t.Context(), purchase)), "PAID")
 		if time.Since(start) < 250*time.Millisecond {
 			t.Error(code, "was retried early")
 		}
@@ -386,7 +385,7 @@ func TestCancellationLeavesOnlyASilentServer(t *testing.T) {
 		"long poll, not sent": {polls: true, silent: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ctx, cancel := context.WithCancel(background)
+			ctx, cancel := context.WithCancel(t.Context())
 			var first, second script
 			if c.connects {
 				first = script{func(w http.ResponseWriter, r *http.Request) { cancel(); hang(w, r) }}
@@ -414,7 +413,7 @@ func TestCancellationLeavesOnlyASilentServer(t *testing.T) {
 			} else {
 				client.Pay(ctx, purchase)
 			}
-			expect(t, outcome(client.Pay(background, purchase)), "PAID")
+			expect(t, outcome(client.Pay(t.Context(), purchase)), "PAID")
 			expect(t, transport.silence.total.String(), "0s")
 		})
 	}
@@ -432,12 +431,12 @@ func TestSilenceIsTheTimeSpentWaitingSinceTheLastResponse(t *testing.T) {
 
 func TestResumedCallsStartInDoubt(t *testing.T) {
 	client := connect(t, serve(t, expired, expired, expired))
-	expect(t, outcome(client.Resumed().Pay(background, purchase)), "unknown")
-	expect(t, outcome(client.Resumed().Pay(background, PaymentRequest{})), "unknown")
-	expect(t, outcome(client.Resumed().Query(background, "m", "o")), "EXPIRED")
-	expect(t, outcome(client.Pay(background, purchase)), "EXPIRED")
+	expect(t, outcome(client.Resumed().Pay(t.Context(), purchase)), "unknown")
+	expect(t, outcome(client.Resumed().Pay(t.Context(), PaymentRequest{})), "unknown")
+	expect(t, outcome(client.Resumed().Query(t.Context(), "m", "o")), "EXPIRED")
+	expect(t, outcome(client.Pay(t.Context(), purchase)), "EXPIRED")
 	client.Resumed().Close()
-	expect(t, outcome(client.Resumed().Pay(background, purchase)), "unknown")
+	expect(t, outcome(client.Resumed().Pay(t.Context(), purchase)), "unknown")
 }
 
 func TestStoredRequestsAreUnchanged(t *testing.T) {
@@ -457,7 +456,7 @@ func resume[R, T any](t *testing.T, call func(context.Context, R) (T, error), st
 	if err := json.Unmarshal([]byte(stored), &request); err != nil {
 		t.Fatal(err)
 	}
-	_, err := call(background, request)
+	_, err := call(t.Context(), request)
 	expect(t, outcome(nil, err), "unknown")
 }
 
@@ -509,11 +508,11 @@ func TestHeadersAndRequestIDs(t *testing.T) {
 	})
 	defer client.Close()
 	pay := func(name, value string) error {
-		_, err := client.Pay(context.WithValue(background, key{}, [2]string{name, value}), purchase)
+		_, err := client.Pay(context.WithValue(t.Context(), key{}, [2]string{name, value}), purchase)
 		return err
 	}
 	id := pay("traceparent", "t").(*OutcomeUnknownError).RequestID
-	expect(t, fmt.Sprint(len(id)), "32")
+	expect(t, fmt.Sprint(len(id)), "36")
 	for range 2 {
 		header := <-sent
 		expect(t, header.Get("traceparent")+header.Get("X-Request-Id"), "t"+id)
@@ -533,10 +532,10 @@ func TestAgreementsAreUnsignedAndNameTheirScene(t *testing.T) {
 		}
 	}
 	client := connect(t, serve(t, step("GET /v1/payments/m/o/agreement"), reset, step("POST /v1/payments/m/o/agreement/cancel")))
-	if it, err := client.QueryAgreement(background, "m", "o", "A|B"); err != nil || it.Number != "7" || it.Wallet != "alipay" {
+	if it, err := client.QueryAgreement(t.Context(), "m", "o", "A|B"); err != nil || it.Number != "7" || it.Wallet != "alipay" {
 		t.Error(it, err)
 	}
-	if _, err := client.CancelAgreement(background, "m", "o", "A|B"); err != nil {
+	if _, err := client.CancelAgreement(t.Context(), "m", "o", "A|B"); err != nil {
 		t.Error(err)
 	}
 }
@@ -555,16 +554,16 @@ func TestSigningsAndNoticesNameTheirSceneAndAccount(t *testing.T) {
 		step("GET /v1/agreements/m/s"+names), step("POST /v1/agreements/m/s/notice"+names+`{"amount":5}`),
 		step("POST /v1/agreements/m/s/cancel"+names+"{}"), step(`POST /v1/payments/m/o/agreement/notice?sign_scene=1 {"amount":5}`)))
 	request := SigningRequest{MchID: "m", SigningID: "s", Form: SigningPage, Tags: map[string]string{"a": "b"}, OuterID: "茶"}
-	signing, err := client.OfferSigning(background, request)
+	signing, err := client.OfferSigning(t.Context(), request)
 	if err != nil || signing.Offer.Kind != OfferLink {
 		t.Fatal(signing, err)
 	}
-	_, queried := client.QuerySigning(background, signing.SigningRef)
-	_, notified := client.SendSigningNotice(background, signing.SigningRef, 5)
-	_, cancelled := client.CancelSigning(background, signing.SigningRef)
-	_, ofPayment := client.SendAgreementNotice(background, "m", "o", "1", 5)
+	_, queried := client.QuerySigning(t.Context(), signing.SigningRef)
+	_, notified := client.SendSigningNotice(t.Context(), signing.SigningRef, 5)
+	_, cancelled := client.CancelSigning(t.Context(), signing.SigningRef)
+	_, ofPayment := client.SendAgreementNotice(t.Context(), "m", "o", "1", 5)
 	expect(t, fmt.Sprint(errors.Join(queried, notified, cancelled, ofPayment)), "<nil>")
-	_, err = client.QuerySigning(background, SigningRef{MchID: "m", SigningID: "a/b"})
+	_, err = client.QuerySigning(t.Context(), SigningRef{MchID: "m", SigningID: "a/b"})
 	expect(t, outcome(nil, err), "INVALID_FIELD signing_id")
 }
 
@@ -587,13 +586,13 @@ func TestPortalSessionsAreUnsignedAndCarryOnlyTheGivenRights(t *testing.T) {
 		step(`{"user":"u","refund_limits":{"CNY":5},"codes":true,"return_url":"https://a"}`),
 		reset, problem("INVALID_FIELD", "no", "never")))
 	for _, request := range requests {
-		it, err := client.CreatePortalSession(background, request)
+		it, err := client.CreatePortalSession(t.Context(), request)
 		if err != nil || it.URL != "https://qr.example/m/#t" || it.Expires != 7 {
 			t.Error(it, err)
 		}
 	}
 	// The lost attempt has changed nothing, so the rejection is conclusive.
-	_, err := client.CreatePortalSession(background, requests[0])
+	_, err := client.CreatePortalSession(t.Context(), requests[0])
 	expect(t, outcome(&Payment{}, err), "INVALID_FIELD")
 }
 
@@ -602,7 +601,7 @@ func TestListAcceptsLargePagesButNoForeignBody(t *testing.T) {
 		expect(t, r.RequestURI+r.Header.Get("Payswitch-Signature"), "/v1/payments/m?tag.a=%2B%26")
 		io.WriteString(w, strings.Repeat(" ", responseMax)+`{"lines":[],"next":"n","deleted_before":7}`)
 	}))
-	if page, err := client.List(background, "m", url.Values{"tag.a": {"+&"}}); err != nil || page.Next != "n" || page.DeletedBefore != 7 {
+	if page, err := client.List(t.Context(), "m", url.Values{"tag.a": {"+&"}}); err != nil || page.Next != "n" || page.DeletedBefore != 7 {
 		t.Error(page, err)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"net/http/httptrace"
@@ -18,6 +17,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+	"uuid"
 
 	"payswitch/internal/call"
 )
@@ -170,7 +170,7 @@ func (t *httpTransport) prepareHeaders(ctx context.Context, r *call.Request) err
 	// An ID that the server chose would be lost with its response.
 	r.Header, r.RequestID = header, header.Get("X-Request-Id")
 	if !requestID.MatchString(r.RequestID) {
-		r.RequestID = fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())
+		r.RequestID = uuid.New().String()
 	}
 	return nil
 }

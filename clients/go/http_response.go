@@ -24,7 +24,7 @@ func readResponse(response *http.Response, r *call.Request, result any) *call.Fa
 	if r.Op.IsList() {
 		limit = pageMax
 	}
-	body, err := io.ReadAll(io.LimitReader(response.Body, limit))
+	body, err := io.ReadAll(http.MaxBytesReader(nil, response.Body, limit))
 	if err != nil {
 		return call.Unanswered(err)
 	}

@@ -11,12 +11,12 @@ import (
 // the parameters of the reports API, such as "from", "state", "tag.store", "limit" and "after".
 // Lists need HTTP, with a token or client certificate.
 func (c *Client) List(ctx context.Context, mchID string, filters url.Values) (*Page, error) {
-	return do[Page](ctx, c, &call.Request{Op: call.List, MchID: mchID, Filters: filters.Encode()})
+	return c.do[Page](ctx, &call.Request{Op: call.List, MchID: mchID, Filters: filters.Encode()})
 }
 
 // ListRefunds returns all refunds of a payment in one page, oldest first, including open ones.
 func (c *Client) ListRefunds(ctx context.Context, mchID, outTradeNo string) (*Page, error) {
-	return do[Page](ctx, c, order(call.ListRefunds, mchID, outTradeNo))
+	return c.do[Page](ctx, order(call.ListRefunds, mchID, outTradeNo))
 }
 
 // Page is part of a list. Lists can lag, so a missing record is no reason to charge again.

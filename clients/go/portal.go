@@ -32,5 +32,5 @@ type PortalSession struct {
 // CreatePortalSession issues a session. It needs HTTP, with a token or client certificate.
 // The server stores nothing, so the call fails like a query, and is safe to repeat after any error.
 func (c *Client) CreatePortalSession(ctx context.Context, r PortalSessionRequest) (*PortalSession, error) {
-	return do[PortalSession](ctx, c, &call.Request{Op: call.CreatePortalSession, MchID: r.MchID, Body: r})
+	return c.do[PortalSession](ctx, &call.Request{Op: call.CreatePortalSession, MchID: r.MchID, Body: r})
 }

@@ -55,15 +55,11 @@ type PaymentRequest struct {
 func (p PaymentRequest) request(op call.Op) *call.Request {
 	r := &call.Request{
 		Op: op, MchID: p.MchID, OutTradeNo: p.OutTradeNo, Amount: p.Amount, Currency: p.Currency,
-		Method: string(p.Method), Scene: string(p.Scene),
+		Method: string(p.Method), Scene: string(p.Scene), ClientIP: p.ClientIP.WithZone(""),
 		PayerToken: p.PayerToken, DeviceID: p.DeviceID, Subject: p.Subject, Tags: p.Tags,
 	}
 	if !p.TimeExpire.IsZero() {
 		r.TimeExpire = p.TimeExpire.UnixMilli()
-	}
-	if p.ClientIP.IsValid() {
-		address := p.ClientIP.WithZone("")
-		r.ClientIP = &address
 	}
 	if p.Notify {
 		r.Notify = "yes" // what the HTTP API makes of true

@@ -20,7 +20,7 @@ const (
 )
 
 // do runs a call to one of its three results.
-func do[T any](ctx context.Context, c *Client, r *call.Request) (*T, error) {
+func (c *Client) do[T any](ctx context.Context, r *call.Request) (*T, error) {
 	r.Doubt = c.resumed && !r.Op.IsQuery()
 	if field, rule := r.InvalidField(); field != "" {
 		return nil, unsendable(r, invalid(field, rule))
@@ -90,7 +90,7 @@ func invalid(field, rule string) error {
 	if field == "amount" {
 		code = CodeInvalidAmount
 	}
-	return &RejectedError{Problem: Problem{Code: code, Field: field, Detail: rule}}
+	return &RejectedError{Code: code, Field: field, Detail: rule}
 }
 
 // history is what the failed attempts of a call have shown.
@@ -128,7 +128,7 @@ func (h *history) verdict(r *call.Request, stop error) error {
 	case h.rejection != nil:
 		return &RejectedError{Problem: *h.rejection, RequestID: r.RequestID}
 	}
-	return &RejectedError{Problem: Problem{Code: CodeNoSite}, Cause: cause, RequestID: r.RequestID}
+	return &RejectedError{Code: CodeNoSite, Cause: cause, RequestID: r.RequestID}
 }
 
 func (c *Client) attempt(ctx context.Context, r *call.Request, result any) *call.Failure {
@@ -158,14 +158,14 @@ func (r Refund) state() string  { return string(r.State) }
 func (s Share) state() string   { return string(s.State) }
 
 // poll repeats a long poll until its result is done.
-func poll[T stateful](ctx context.Context, c *Client, query *call.Request, watch call.Watch, done func(*T) bool) (*T, error) {
+func (c *Client) poll[T stateful](ctx context.Context, query *call.Request, watch call.Watch, done func(*T) bool) (*T, error) {
 	ctx, cancel := c.withDeadline(ctx)
 	defer cancel()
 	query.Watch = watch
 	var state string
 	for {
 		started, request := time.Now(), *query
-		result, err := do[T](ctx, c, &request)
+		result, err := c.do[T](ctx, &request)
 		if unknown, ok := err.(*OutcomeUnknownError); ok {
 			unknown.LastState = state
 		}

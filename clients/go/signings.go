@@ -48,25 +48,25 @@ type Signing struct {
 // OfferSigning returns a fresh offer, unless the agreement is ACTIVE or ENDED. It needs HTTP, with a
 // token or client certificate. The server stores nothing, so the call fails like a query.
 func (c *Client) OfferSigning(ctx context.Context, r SigningRequest) (*Signing, error) {
-	return do[Signing](ctx, c, &call.Request{Op: call.OfferSigning, MchID: r.MchID, OutTradeNo: r.SigningID, Body: r})
+	return c.do[Signing](ctx, &call.Request{Op: call.OfferSigning, MchID: r.MchID, OutTradeNo: r.SigningID, Body: r})
 }
 
 // QuerySigning asks the wallet for the agreement.
 func (c *Client) QuerySigning(ctx context.Context, ref SigningRef) (*Signing, error) {
-	return do[Signing](ctx, c, ref.request(call.QuerySigning))
+	return c.do[Signing](ctx, ref.request(call.QuerySigning))
 }
 
 // CancelSigning ends the agreement. It is safe to repeat after any error.
 // It withdraws no offer, so cancel again after the last offer has expired.
 func (c *Client) CancelSigning(ctx context.Context, ref SigningRef) (*Signing, error) {
-	return do[Signing](ctx, c, ref.request(call.CancelSigning))
+	return c.do[Signing](ctx, ref.request(call.CancelSigning))
 }
 
 // SendSigningNotice is like [Client.SendAgreementNotice].
 func (c *Client) SendSigningNotice(ctx context.Context, ref SigningRef, amount int64) (*Signing, error) {
 	r := ref.request(call.SigningNotice)
 	r.Amount = amount
-	return do[Signing](ctx, c, r)
+	return c.do[Signing](ctx, r)
 }
 
 func (ref SigningRef) request(op call.Op) *call.Request {

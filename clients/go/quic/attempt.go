@@ -15,8 +15,8 @@ var errStranded = errors.New("the site is silent or no longer leads")
 // Attempt implements [payswitch.Transport].
 func (c *cluster) Attempt(ctx context.Context, r *call.Request, result any) *call.Failure {
 	if r.Op.NeedsHTTP() {
-		problem := payswitch.Problem{Code: payswitch.CodeNotPossible, Detail: "links, lists and agreements need the HTTP API"}
-		return &call.Failure{Err: &payswitch.RejectedError{Problem: problem}}
+		const detail = "links, lists and agreements need the HTTP API"
+		return &call.Failure{Err: &payswitch.RejectedError{Code: payswitch.CodeNotPossible, Detail: detail}}
 	}
 	var to route
 	if err := c.await(ctx, func() bool { to = c.route(r); return to.conn != nil }); err != nil {
@@ -66,8 +66,8 @@ func planRetry(r *call.Request, failure *call.Failure, site int) {
 // shed rejects a new call at once, because queueing it would hide the overload from its caller.
 // Calls in doubt and waits keep trying.
 func shed(r *call.Request, code payswitch.Code) *call.Failure {
-	problem := payswitch.Problem{Code: code, Detail: "the connection is at the site's limit"}
-	failure := &call.Failure{Err: &payswitch.RejectedError{Problem: problem}, Shed: true}
+	rejected := &payswitch.RejectedError{Code: code, Detail: "the connection is at the site's limit"}
+	failure := &call.Failure{Err: rejected, Shed: true}
 	if r.Doubt || r.Watch != call.NoWatch {
 		failure.Again = call.Same
 	}

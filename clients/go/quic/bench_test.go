@@ -20,9 +20,9 @@ func BenchmarkPay(b *testing.B) {
 	}
 	keys := []payswitch.Key{must(payswitch.HMACKey(1, must(hex.DecodeString(os.Getenv("PAYSWITCH_SECRET")))))}
 	client := must(Dial(b.Context(), Config{
-		Sites:   map[int]string{1: address},
-		TLS:     must(LoadTLS(certs+"/ca.pem", certs+"/gw-1.pem", certs+"/gw-1.key")),
-		Options: payswitch.Options{Keys: func(string) []payswitch.Key { return keys }},
+		Sites: map[int]string{1: address},
+		TLS:   must(LoadTLS(certs+"/ca.pem", certs+"/gw-1.pem", certs+"/gw-1.key")),
+		Keys:  func(string) []payswitch.Key { return keys },
 	}))
 	defer client.Close()
 	var order, paid atomic.Int64

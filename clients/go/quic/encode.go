@@ -48,7 +48,7 @@ func (w writer) fields(r *call.Request) writer {
 	case call.Pay, call.Authorise:
 		w = w.i64(r.Amount).i64(r.TimeExpire).u32(wait).raw(r.Currency)
 		w = w.u8(slices.Index(call.Methods, r.Method)).u8(slices.Index(call.Scenes, r.Scene))
-		w = w.address(r.Address()).text(r.MchID).text(r.OutTradeNo)
+		w = w.address(r.ClientIP.As16()).text(r.MchID).text(r.OutTradeNo)
 		tags := r.WireTags()
 		w = w.text(r.PayerToken).text(r.DeviceID).text(r.Notify).u8(len(tags))
 		for _, tag := range tags {

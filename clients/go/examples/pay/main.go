@@ -16,7 +16,7 @@ func main() {
 	}
 	client, err := payswitch.NewHTTP(payswitch.HTTPConfig{
 		URLs: []string{os.Getenv("PAYSWITCH_URL")}, Token: os.Getenv("PAYSWITCH_TOKEN"),
-		Options: payswitch.Options{FailFast: true}})
+		FailFast: true})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -101,7 +101,7 @@ type Request struct {
 	Scene       string            `json:"scene,omitempty"`
 	TimeExpire  int64             `json:"time_expire,omitempty"`
 	PayerToken  string            `json:"payer_token,omitempty"`
-	ClientIP    *netip.Addr       `json:"client_ip,omitempty"`
+	ClientIP    netip.Addr        `json:"client_ip,omitzero"`
 	DeviceID    string            `json:"device_id,omitempty"`
 	Notify      string            `json:"notify,omitempty"`
 	Subject     string            `json:"subject,omitempty"`

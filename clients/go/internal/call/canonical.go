@@ -5,14 +5,6 @@ import (
 	"strconv"
 )
 
-// Address returns client_ip as it is on the wire.
-func (r *Request) Address() [16]byte {
-	if r.ClientIP == nil {
-		return [16]byte{}
-	}
-	return r.ClientIP.As16()
-}
-
 // Canonical returns the text that the merchant's keys sign.
 func (r *Request) Canonical() []byte {
 	form := make([]byte, 0, 320)
@@ -32,7 +24,7 @@ func (r *Request) Canonical() []byte {
 	}
 	// The names must stay in ascending byte order.
 	number("amount", uint64(r.Amount), r.Amount != 0)
-	if address := r.Address(); address != [16]byte{} {
+	if address := r.ClientIP.As16(); address != [16]byte{} {
 		add("client_ip", hex.EncodeToString(address[:]))
 	}
 	text("currency", r.Currency)

@@ -28,7 +28,7 @@ func Load(t testing.TB, root string) (all []Vector) {
 		}
 		for _, block := range strings.Split(string(text), "\n\n")[1:] {
 			v := Vector{}
-			for _, line := range strings.Split(strings.TrimSpace(block), "\n") {
+			for line := range strings.SplitSeq(strings.TrimSpace(block), "\n") {
 				name, value, _ := strings.Cut(line, ":")
 				v[name] = strings.TrimPrefix(value, " ")
 			}
@@ -66,8 +66,7 @@ func (v Vector) Request() *call.Request {
 		Wait: time.Duration(v.Number("wait")) * time.Millisecond,
 	}
 	if address, ok := netip.AddrFromSlice(v.Bytes("client_ip")); ok {
-		address = address.Unmap()
-		r.ClientIP = &address
+		r.ClientIP = address.Unmap()
 	}
 	for name, value := range v {
 		if tag, ok := strings.CutPrefix(name, "tag."); ok {

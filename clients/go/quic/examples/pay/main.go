@@ -20,9 +20,10 @@ func main() {
 	ctx, address, certs, order := context.Background(), os.Args[1], os.Args[2], os.Args[3]
 	key := must(payswitch.HMACKey(1, must(hex.DecodeString(os.Getenv("PAYSWITCH_SECRET")))))
 	client := must(quic.Dial(ctx, quic.Config{
-		Sites:   map[int]string{1: address},
-		TLS:     must(quic.LoadTLS(certs+"/ca.pem", certs+"/gw-1.pem", certs+"/gw-1.key")),
-		Options: payswitch.Options{FailFast: true, Keys: func(string) []payswitch.Key { return []payswitch.Key{key} }},
+		Sites:    map[int]string{1: address},
+		TLS:      must(quic.LoadTLS(certs+"/ca.pem", certs+"/gw-1.pem", certs+"/gw-1.key")),
+		Keys:     func(string) []payswitch.Key { return []payswitch.Key{key} },
+		FailFast: true,
 	}))
 	defer client.Close()
 	payment := must(client.Pay(ctx, payswitch.PaymentRequest{
