@@ -17,9 +17,7 @@
   </modules>
 
   <properties>
-    <!-- Applications that use a released client may run on Java 11. -->
-    <maven.compiler.release>11</maven.compiler.release>
-    <maven.compiler.testRelease>25</maven.compiler.testRelease>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
   </properties>
 
@@ -96,7 +94,7 @@
             <configuration>
               <rules>
                 <requireJavaVersion>
-                  <version>${maven.compiler.testRelease}</version>
+                  <version>${maven.compiler.release}</version>
                 </requireJavaVersion>
                 <requireMavenVersion>
                   <version>3.10</version>

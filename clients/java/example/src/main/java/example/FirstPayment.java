@@ -13,7 +13,7 @@ import java.util.List;
 /** Makes one payment over HTTP. The argument is the order ID. */
 public final class FirstPayment {
   /** Needs the environment variables PAYSWITCH_URL and PAYSWITCH_TOKEN. */
-  public static void main(String[] args) throws RejectedException, OutcomeUnknownException {
+  void main(String[] args) throws RejectedException, OutcomeUnknownException {
     var urls = List.of(System.getenv("PAYSWITCH_URL"));
     var http = new HttpTransport(urls, System.getenv("PAYSWITCH_TOKEN"));
     try (var client = PayswitchClient.builder(http).failFast(true).build()) {
@@ -25,7 +25,7 @@ public final class FirstPayment {
       if (!payment.isFinal()) {
         payment = client.waitPayment("M000001", args[0]);
       }
-      System.out.println(payment.getState());
+      IO.println(payment.getState());
     }
   }
 }

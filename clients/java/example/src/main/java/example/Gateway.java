@@ -17,7 +17,7 @@ import java.util.concurrent.TimeUnit;
 /** Makes a signed payment over QUIC, and waits for its event. */
 public final class Gateway {
   /** Takes site 1's HOST:PORT, a folder of certificates and an order ID, and PAYSWITCH_SECRET. */
-  public static void main(String[] args) throws Exception {
+  void main(String[] args) throws Exception {
     Path certs = Path.of(args[1]);
     var keys = Map.of("M000001", List.of(MerchantKey.hmac(1, System.getenv("PAYSWITCH_SECRET"))));
     var quic =
@@ -41,7 +41,7 @@ public final class Gateway {
               .payerToken("tok_5f3c")
               .notify(true)
               .timeExpire(Instant.now().plusSeconds(1800)));
-      System.out.println(outcome.get(30, TimeUnit.SECONDS).getType());
+      IO.println(outcome.get(30, TimeUnit.SECONDS).getType());
     }
   }
 }

@@ -49,7 +49,7 @@ final class Call<T> {
   private Executor completer = Runnable::run;
   private boolean isWait;
   private boolean longPoll;
-  private Predicate<Snapshot> awaited = value -> true;
+  private Predicate<Snapshot> awaited = _ -> true;
   private List<MerchantKey> keys;
   private List<Auth> signatures;
   private boolean signedAnew;
@@ -105,8 +105,8 @@ final class Call<T> {
     } catch (ExecutionException e) {
       // The caller's stack is more useful than that of an I/O thread.
       Throwable failure = e.getCause().fillInStackTrace();
-      if (failure instanceof RejectedException) {
-        throw (RejectedException) failure;
+      if (failure instanceof RejectedException rejected) {
+        throw rejected;
       }
       throw (OutcomeUnknownException) failure;
     }
@@ -149,23 +149,17 @@ final class Call<T> {
   }
 
   private CompletableFuture<Reply> send() {
-    var attempt = new Attempt();
-    attempt.request = request;
-    attempt.retry = request.resumed || (last != null && last.sent);
-    attempt.avoidServer = avoidServer;
-    attempt.failovers = failovers;
-    attempt.longPoll = longPoll;
-    attempt.timeoutMs =
+    long limitMs =
         Math.min(
             timeoutMs - attemptStartMs,
             dispatcher.attemptTimeoutMs + (longPoll ? LONG_POLL_MS : 0));
-    if (longPoll || !request.op.isQuery()) {
-      // Leaves time for the response, since PROCESSING says more than a timeout.
-      attempt.waitMs = Math.min(LONG_POLL_MS, attempt.timeoutMs - attempt.timeoutMs / 4);
-    }
+    // Leaves time for the response, since PROCESSING says more than a timeout.
+    long waitMs =
+        longPoll || !request.op.isQuery() ? Math.min(LONG_POLL_MS, limitMs - limitMs / 4) : 0;
+    boolean retry = request.resumed || (last != null && last.sent);
     try {
-      attempt.signatures = sign();
-      return dispatcher.transport.send(attempt);
+      return dispatcher.transport.send(
+          new Attempt(request, sign(), limitMs, waitMs, longPoll, retry, avoidServer, failovers));
     } catch (RuntimeException e) {
       return CompletableFuture.failedFuture(e);
     }
@@ -263,7 +257,7 @@ final class Call<T> {
         };
     try {
       completer.execute(task);
-    } catch (RejectedExecutionException e) {
+    } catch (RejectedExecutionException _) {
       ForkJoinPool.commonPool().execute(task);
     }
   }

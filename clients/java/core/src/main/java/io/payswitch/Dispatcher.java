@@ -23,7 +23,8 @@ final class Dispatcher {
   private final Function<String, List<MerchantKey>> keys;
   private final Set<Runnable> paused = ConcurrentHashMap.newKeySet();
   private final ScheduledExecutorService timer =
-      new ScheduledThreadPoolExecutor(1, Dispatcher::newThread);
+      new ScheduledThreadPoolExecutor(
+          1, Thread.ofPlatform().name("payswitch-retry").daemon().factory());
 
   Dispatcher(PayswitchClient.Builder settings) {
     transport = settings.transport;
@@ -43,7 +44,7 @@ final class Dispatcher {
     paused.add(task);
     try {
       timer.schedule(() -> resume(task), delayMs, TimeUnit.MILLISECONDS);
-    } catch (RejectedExecutionException e) {
+    } catch (RejectedExecutionException _) {
       resume(task);
     }
   }
@@ -62,11 +63,5 @@ final class Dispatcher {
     timer.shutdownNow();
     paused.forEach(this::resume);
     transport.close();
-  }
-
-  private static Thread newThread(Runnable task) {
-    var thread = new Thread(task, "payswitch-retry");
-    thread.setDaemon(true);
-    return thread;
   }
 }

@@ -128,9 +128,5 @@ public final class Event {
     return Optional.ofNullable(data.origin);
   }
 
-  private static final class Message {
-    String type;
-    String timestamp;
-    Snapshot data;
-  }
+  private record Message(String type, String timestamp, Snapshot data) {}
 }

@@ -19,6 +19,7 @@ import java.time.DateTimeException;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.format.DateTimeFormatter;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -34,24 +35,6 @@ import java.util.regex.Pattern;
 final class HttpCodec {
   private static final Set<String> IN_URL =
       Set.of("mch_id", "out_trade_no", "out_refund_no", "out_share_no", "signing_id", "refresh");
-  private static final Map<Op, String> ACTIONS =
-      Map.of(
-          Op.CAPTURE,
-          "/capture",
-          Op.CLOSE,
-          "/close",
-          Op.CLOSE_LINK,
-          "/close",
-          Op.CANCEL_AGREEMENT,
-          "/cancel",
-          Op.CANCEL_SIGNING,
-          "/cancel",
-          Op.AGREEMENT_NOTICE,
-          "/notice",
-          Op.SIGNING_NOTICE,
-          "/notice",
-          Op.REVERSE,
-          "/reverse");
   private static final Map<String, Again> AGAIN =
       Map.of("same", Again.SAME, "signed anew", Again.SIGNED_ANEW, "never", Again.NEVER);
 
@@ -83,36 +66,36 @@ final class HttpCodec {
 
   static HttpRequest request(
       String url, String token, Attempt attempt, HttpRequest.BodyPublisher body) {
-    var out = HttpRequest.newBuilder(URI.create(url + path(attempt.request)));
-    attempt.request.headers.forEach(out::header);
-    out.setHeader(REQUEST_ID, attempt.request.requestId);
-    Op op = attempt.request.op;
-    boolean isPost = ACTIONS.containsKey(op) || op == Op.PORTAL_SESSION;
+    var out = HttpRequest.newBuilder(URI.create(url + path(attempt.request())));
+    attempt.request().headers.forEach(out::header);
+    out.setHeader(REQUEST_ID, attempt.request().requestId);
+    Op op = attempt.request().op;
+    boolean isPost = !action(op).isEmpty() || op == Op.PORTAL_SESSION;
     if (isPost || !op.isQuery() || op == Op.OFFER_SIGNING) {
       out.method(isPost ? "POST" : "PUT", body);
       out.header("Content-Type", "application/json");
     }
-    if (attempt.waitMs >= 1000) {
-      out.header("Prefer", "wait=" + attempt.waitMs / 1000);
+    if (attempt.waitMs() >= 1000) {
+      out.header("Prefer", "wait=" + attempt.waitMs() / 1000);
     }
-    List<Auth> signatures = attempt.signatures;
+    List<Auth> signatures = attempt.signatures();
     if (!signatures.isEmpty()) {
-      Auth first = signatures.get(0);
+      Auth first = signatures.getFirst();
       out.header(
           "Payswitch-Signature",
-          header(first, ", timestamp=" + first.timestamp + ", nonce=" + first.nonce));
+          header(first, ", timestamp=" + first.timestamp() + ", nonce=" + first.nonce()));
     } else if (token != null) {
       out.header("Authorization", "Bearer " + token);
     }
     if (signatures.size() > 1) {
       out.header("Payswitch-Signature-2", header(signatures.get(1), ""));
     }
-    return out.timeout(Duration.ofMillis(attempt.timeoutMs)).build();
+    return out.timeout(Duration.ofMillis(attempt.timeoutMs())).build();
   }
 
   private static String header(Auth auth, String more) {
-    String keyId = Integer.toUnsignedString(auth.keyId);
-    return "key_id=" + keyId + more + ", signature=" + Text.hex(auth.signature);
+    String keyId = Integer.toUnsignedString(auth.keyId());
+    return "key_id=" + keyId + more + ", signature=" + HexFormat.of().formatHex(auth.signature());
   }
 
   private static String path(Request request) {
@@ -138,7 +121,18 @@ final class HttpCodec {
     } else if (request.op.isAgreement()) {
       path += "/agreement";
     }
-    return path.replace("|", "%7C") + ACTIONS.getOrDefault(request.op, "") + query(request);
+    return path.replace("|", "%7C") + action(request.op) + query(request);
+  }
+
+  private static String action(Op op) {
+    return switch (op) {
+      case CAPTURE -> "/capture";
+      case CLOSE, CLOSE_LINK -> "/close";
+      case CANCEL_AGREEMENT, CANCEL_SIGNING -> "/cancel";
+      case AGREEMENT_NOTICE, SIGNING_NOTICE -> "/notice";
+      case REVERSE -> "/reverse";
+      default -> "";
+    };
   }
 
   private static String id(Request request) {
@@ -158,10 +152,10 @@ final class HttpCodec {
     body.keySet().removeAll(IN_URL);
     body.replace("finish", true);
     body.replace("notify", true);
-    body.computeIfPresent("reason", (name, wire) -> Text.decode((String) wire));
-    body.computeIfPresent("description", (name, wire) -> Text.decode((String) wire));
+    body.computeIfPresent("reason", (_, wire) -> Text.decode((String) wire));
+    body.computeIfPresent("description", (_, wire) -> Text.decode((String) wire));
     body.computeIfPresent(
-        "client_ip", (name, hex) -> ((String) hex).replaceAll("....(?!$)", "$0:"));
+        "client_ip", (_, hex) -> ((String) hex).replaceAll("....(?!$)", "$0:"));
     if (request.op == Op.AUTHORISE) {
       body.put("capture", "manual");
     }
@@ -249,20 +243,19 @@ final class HttpCodec {
     try {
       Instant until = DateTimeFormatter.RFC_1123_DATE_TIME.parse(retryAfter, Instant::from);
       return Math.max(0, Duration.between(Instant.now(), until).toMillis());
-    } catch (DateTimeException | ArithmeticException e) {
+    } catch (DateTimeException | ArithmeticException _) {
       return 0;
     }
   }
 
-  private static final class Problem {
-    String code;
-    String title;
-    String detail;
-    String field;
-    String money;
-    String again;
-    long retryAfterMs;
-    Snapshot payment;
-    Snapshot existing;
-  }
+  private record Problem(
+      String code,
+      String title,
+      String detail,
+      String field,
+      String money,
+      String again,
+      long retryAfterMs,
+      Snapshot payment,
+      Snapshot existing) {}
 }

@@ -1,5 +1,7 @@
 package io.payswitch;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import io.payswitch.internal.Attempt;
 import io.payswitch.internal.Reply;
 import io.payswitch.internal.Reply.Again;
@@ -7,25 +9,28 @@ import java.net.ConnectException;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
+import java.net.http.HttpResponse.BodyHandlers;
 import java.nio.ByteBuffer;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Flow;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 
 /** Reaches the HTTP API. It stays with one server until that fails. */
 public final class HttpTransport implements Transport {
+  private static final int RESPONSE_MAX = 1 << 20;
+
+  /** Fits 1,000 records with the longest tags. */
+  private static final int PAGE_MAX = 16 << 20;
+
   private final List<String> urls = new ArrayList<>();
   private final String token;
   private final HttpClient http;
   private final AtomicInteger preferred = new AtomicInteger(1);
-  private final Set<CompletableFuture<Reply>> pending = ConcurrentHashMap.newKeySet();
 
   /**
    * Uses the JVM's trust store and proxy settings.
@@ -61,10 +66,8 @@ public final class HttpTransport implements Transport {
 
   @Override
   public CompletableFuture<Reply> send(Attempt attempt) {
-    int server = attempt.avoidServer == 0 ? preferred.get() : after(attempt.avoidServer);
+    int server = attempt.avoidServer() == 0 ? preferred.get() : after(attempt.avoidServer());
     CompletableFuture<Reply> result = exchange(urls.get(server - 1), attempt);
-    pending.add(result);
-    result.whenComplete((reply, error) -> pending.remove(result));
     return result.thenApply(
         reply -> {
           if (reply.value == null && reply.again == Again.SAME) {
@@ -82,29 +85,22 @@ public final class HttpTransport implements Transport {
   }
 
   private CompletableFuture<Reply> exchange(String url, Attempt attempt) {
-    var upload = new CountedBody(HttpCodec.body(attempt.request));
-    var download = new BoundedBody(attempt.request.op.isList());
-    var exchange = http.sendAsync(HttpCodec.request(url, token, attempt, upload), info -> download);
+    var upload = new CountedBody(HttpCodec.body(attempt.request()));
+    int bytesMax = attempt.request().op.isList() ? PAGE_MAX : RESPONSE_MAX;
+    var download = BodyHandlers.limiting(BodyHandlers.ofString(UTF_8), bytesMax);
+    var exchange = http.sendAsync(HttpCodec.request(url, token, attempt, upload), download);
     // The request's own timeout ends when the headers arrive.
-    var limited = exchange.copy().orTimeout(attempt.timeoutMs, TimeUnit.MILLISECONDS);
-    CompletableFuture<Reply> result =
-        limited.handle(
-            (response, error) -> {
-              if (error != null) {
-                return failure(url, error, attempt, upload);
-              }
-              Reply reply = HttpCodec.reply(attempt.request, response);
-              reply.inDoubt |= upload.transmissions.get() > 1;
-              return reply;
-            });
-    result.thenRun(
-        () -> {
-          if (!exchange.isDone()) {
-            download.abort("cancelled");
-            exchange.cancel(true);
+    var limited = exchange.copy().orTimeout(attempt.timeoutMs(), TimeUnit.MILLISECONDS);
+    return limited.handle(
+        (response, error) -> {
+          if (error != null) {
+            exchange.cancel(true); // closes the connection after a timeout
+            return failure(url, error, attempt, upload);
           }
+          Reply reply = HttpCodec.reply(attempt.request(), response);
+          reply.inDoubt |= upload.transmissions.get() > 1;
+          return reply;
         });
-    return result;
   }
 
   private static Reply failure(String url, Throwable error, Attempt attempt, CountedBody upload) {
@@ -112,7 +108,7 @@ public final class HttpTransport implements Transport {
     // An exception's type does not say how far a request got. But all except queries have a body,
     // without which the server executes nothing.
     boolean unsent =
-        attempt.request.op.isQuery() ? cause instanceof ConnectException : upload.withhold();
+        attempt.request().op.isQuery() ? cause instanceof ConnectException : upload.withhold();
     return unsent
         ? Reply.unsent("NO_SITE", Again.SAME, "cannot connect to " + url, cause)
         : Reply.unanswered("no response from " + url, cause);
@@ -120,7 +116,7 @@ public final class HttpTransport implements Transport {
 
   @Override
   public void close() {
-    pending.forEach(result -> result.complete(Reply.unanswered("the client was closed", null)));
+    http.shutdownNow();
   }
 
   /** Detects the silent retries that {@code jdk.httpclient.enableAllMethodRetry} turns on. */

@@ -1,20 +1,18 @@
 package io.payswitch;
 
-import io.payswitch.internal.Text;
 import java.security.GeneralSecurityException;
 import java.security.KeyFactory;
 import java.security.PrivateKey;
 import java.security.Signature;
-import java.security.spec.PKCS8EncodedKeySpec;
+import java.security.spec.EdECPrivateKeySpec;
+import java.security.spec.NamedParameterSpec;
+import java.util.HexFormat;
 import java.util.function.UnaryOperator;
 import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
 
 /** A merchant's signing key. Create it once and reuse it; it is thread-safe. */
 public final class MerchantKey {
-  /** Wraps a seed as a PKCS #8 key (RFC 8410). */
-  private static final String ED25519_PREFIX = "302e020100300506032b657004220420";
-
   private final int id;
   private final UnaryOperator<byte[]> signer;
 
@@ -28,25 +26,26 @@ public final class MerchantKey {
 
   /** Returns an HMAC-SHA256 key, given its secret in hex. */
   public static MerchantKey hmac(int id, String secretHex) {
-    byte[] secret = Text.unhex(secretHex);
-    if (secret.length < 16 || secret.length > 64) {
-      throw new IllegalArgumentException("an HMAC secret has 16 to 64 bytes");
+    // Checked here, because the JDK's own error would quote a part of the secret.
+    if (!secretHex.matches("(\\p{XDigit}{2}){16,64}")) {
+      throw new IllegalArgumentException("an HMAC secret has 16 to 64 bytes, in hex");
     }
+    byte[] secret = HexFormat.of().parseHex(secretHex);
     return new MerchantKey(id, form -> mac(secret).doFinal(form));
   }
 
-  /** Returns an Ed25519 key, given its seed in hex. Needs Java 15, or a JCA provider of Ed25519. */
+  /** Returns an Ed25519 key, given its seed in hex. */
   public static MerchantKey ed25519(int id, String seedHex) {
-    if (seedHex.length() != 64) {
-      throw new IllegalArgumentException("an Ed25519 seed has 32 bytes");
+    if (!seedHex.matches("\\p{XDigit}{64}")) {
+      throw new IllegalArgumentException("an Ed25519 seed has 32 bytes, in hex");
     }
     try {
-      var spec = new PKCS8EncodedKeySpec(Text.unhex(ED25519_PREFIX + seedHex));
+      byte[] seed = HexFormat.of().parseHex(seedHex);
+      var spec = new EdECPrivateKeySpec(NamedParameterSpec.ED25519, seed);
       PrivateKey key = KeyFactory.getInstance("Ed25519").generatePrivate(spec);
       return new MerchantKey(id, form -> signEd25519(key, form));
     } catch (GeneralSecurityException e) {
-      throw new IllegalStateException(
-          "Ed25519 needs Java 15, or a provider such as Bouncy Castle", e);
+      throw new IllegalStateException(e);
     }
   }
 

@@ -21,18 +21,18 @@ public final class Offer {
   }
 
   public Kind getKind() {
-    return Values.constant(fields.kindName, Kind.UNKNOWN);
+    return Values.constant(fields.kindName(), Kind.UNKNOWN);
   }
 
   public String getData() {
-    return fields.data;
+    return fields.data();
   }
 
   public Instant getUntil() {
-    return Instant.ofEpochMilli(fields.until);
+    return Instant.ofEpochMilli(fields.until());
   }
 
   public Optional<String> getWallet() {
-    return Optional.ofNullable(fields.wallet);
+    return Optional.ofNullable(fields.wallet());
   }
 }

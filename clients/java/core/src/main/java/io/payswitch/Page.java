@@ -6,7 +6,6 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.stream.Collectors;
 
 /** Part of a list. Lists can lag, so a missing record is no reason to charge again. */
 public final class Page {
@@ -15,10 +14,7 @@ public final class Page {
 
   Page(Snapshot data) {
     this.data = data;
-    lines =
-        data.lines == null
-            ? List.of()
-            : data.lines.stream().map(Line::new).collect(Collectors.toUnmodifiableList());
+    lines = data.lines == null ? List.of() : data.lines.stream().map(Line::new).toList();
   }
 
   /** Builds a result for your tests from a response of the HTTP API. Fields may be omitted. */

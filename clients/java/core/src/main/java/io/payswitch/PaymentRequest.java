@@ -5,10 +5,10 @@ import com.fasterxml.jackson.annotation.JsonValue;
 import com.google.gson.annotations.JsonAdapter;
 import io.payswitch.internal.Op;
 import io.payswitch.internal.Request;
-import io.payswitch.internal.Text;
 import java.net.InetAddress;
 import java.time.Instant;
 import java.util.HashMap;
+import java.util.HexFormat;
 import java.util.Map;
 import java.util.Objects;
 
@@ -60,7 +60,7 @@ public final class PaymentRequest {
 
   /** Sets the payer's IP address. */
   public PaymentRequest clientIp(InetAddress address) {
-    String hex = Text.hex(address.getAddress());
+    String hex = HexFormat.of().formatHex(address.getAddress());
     clientIp = hex.length() == 8 ? "00000000000000000000ffff" + hex : hex;
     return this;
   }

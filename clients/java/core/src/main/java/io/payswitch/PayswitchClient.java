@@ -498,7 +498,7 @@ public final class PayswitchClient implements AutoCloseable {
   /** A client's settings. */
   public static final class Builder {
     final Transport transport;
-    Function<String, List<MerchantKey>> keys = mchId -> List.of();
+    Function<String, List<MerchantKey>> keys = _ -> List.of();
     Executor executor = ForkJoinPool.commonPool();
     long timeoutMs = 30_000;
     long attemptTimeoutMs = 5000;

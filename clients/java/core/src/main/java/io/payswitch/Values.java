@@ -28,7 +28,7 @@ final class Values {
   static <E extends Enum<E>> E constant(String name, E unknown) {
     try {
       return name == null ? unknown : Enum.valueOf(unknown.getDeclaringClass(), name);
-    } catch (IllegalArgumentException e) {
+    } catch (IllegalArgumentException _) {
       return unknown;
     }
   }
@@ -49,7 +49,7 @@ final class Values {
       if (request != null && JSON.toJsonTree(request).equals(stored) && isComplete.test(request)) {
         return request;
       }
-    } catch (JsonParseException | DateTimeException | NumberFormatException e) {
+    } catch (JsonParseException | DateTimeException | NumberFormatException _) {
       // Its message could quote the payer's token.
     }
     throw new IllegalArgumentException("not the result of " + type.getSimpleName() + ".toJson()");

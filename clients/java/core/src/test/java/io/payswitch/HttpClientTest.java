@@ -405,6 +405,20 @@ class HttpClientTest {
   }
 
   @Test
+  void errorsQuoteNoPartOfSecret() {
+    for (String hex : List.of("ab".repeat(31) + "a~", "ab".repeat(15), "ab".repeat(65))) {
+      assertEquals(
+          "an HMAC secret has 16 to 64 bytes, in hex",
+          assertThrows(IllegalArgumentException.class, () -> MerchantKey.hmac(1, hex))
+              .getMessage());
+      assertEquals(
+          "an Ed25519 seed has 32 bytes, in hex",
+          assertThrows(IllegalArgumentException.class, () -> MerchantKey.ed25519(1, hex))
+              .getMessage());
+    }
+  }
+
+  @Test
   void invalidRequestsAreNotSent() {
     for (String id : Arrays.asList(null, "", "..", "o/close", "o?x", "é", "x".repeat(33))) {
       assertThrows(RejectedException.class, () -> client.reverse("m", id));

@@ -2,25 +2,21 @@ package io.payswitch.internal;
 
 import java.util.List;
 
-/** One transmission of a request. */
-public final class Attempt {
-  public Request request;
-  public List<Auth> signatures;
-
-  /** The transport must complete the attempt within this time. */
-  public long timeoutMs;
-
-  /** How long the server may wait for an outcome. */
-  public long waitMs;
-
-  public boolean longPoll;
-
-  /** Whether the request was sent before, which exempts it from throttling. */
-  public boolean retry;
-
-  /** The previous reply's {@link Reply#failedServer}. */
-  public int avoidServer;
-
-  /** How many replies in a row have named a server to avoid. */
-  public int failovers;
-}
+/**
+ * One transmission of a request.
+ *
+ * @param timeoutMs the transport must complete the attempt within this time
+ * @param waitMs how long the server may wait for an outcome
+ * @param retry whether the request was sent before, which exempts it from throttling
+ * @param avoidServer the previous reply's {@link Reply#failedServer}
+ * @param failovers how many replies in a row have named a server to avoid
+ */
+public record Attempt(
+    Request request,
+    List<Auth> signatures,
+    long timeoutMs,
+    long waitMs,
+    boolean longPoll,
+    boolean retry,
+    int avoidServer,
+    int failovers) {}

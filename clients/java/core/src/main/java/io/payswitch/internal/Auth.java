@@ -4,17 +4,9 @@ import io.payswitch.MerchantKey;
 import java.util.List;
 
 /** A signature block. */
-public final class Auth {
-  public final int keyId;
-  public final long timestamp;
-  public final long nonce;
-  public final byte[] signature;
-
+public record Auth(int keyId, long timestamp, long nonce, byte[] signature) {
   private Auth(MerchantKey key, long timestamp, long nonce, byte[] form) {
-    this.keyId = key.getId();
-    this.timestamp = timestamp;
-    this.nonce = nonce;
-    this.signature = key.sign(form);
+    this(key.getId(), timestamp, nonce, key.sign(form));
   }
 
   /** Signs with the first key, if any, and a new payment also with the second. */
@@ -23,8 +15,8 @@ public final class Auth {
     if (keys.isEmpty()) {
       return List.of();
     }
-    byte[] form = request.canonicalForm(keys.get(0).getId(), timestamp, nonce);
-    var first = new Auth(keys.get(0), timestamp, nonce, form);
+    byte[] form = request.canonicalForm(keys.getFirst().getId(), timestamp, nonce);
+    var first = new Auth(keys.getFirst(), timestamp, nonce, form);
     return keys.size() > 1 && request.op.createsPayment()
         ? List.of(first, new Auth(keys.get(1), timestamp, nonce, form))
         : List.of(first);

@@ -27,15 +27,11 @@ public enum Op {
   PORTAL_SESSION;
 
   public boolean isQuery() {
-    return this == QUERY
-        || this == QUERY_REFUND
-        || this == QUERY_SHARE
-        || this == QUERY_LINK
-        || this == QUERY_AGREEMENT
-        || this == OFFER_SIGNING
-        || this == QUERY_SIGNING
-        || this == PORTAL_SESSION
-        || isList();
+    return switch (this) {
+      case QUERY, QUERY_REFUND, QUERY_SHARE, QUERY_LINK, QUERY_AGREEMENT, QUERY_SIGNING -> true;
+      case OFFER_SIGNING, PORTAL_SESSION -> true;
+      default -> isList();
+    };
   }
 
   /** Returns whether the operation has neither a frame nor a signature. */

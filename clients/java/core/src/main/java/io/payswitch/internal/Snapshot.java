@@ -77,10 +77,5 @@ public final class Snapshot {
   public long net;
 
   /** A decoded offer. */
-  public static final class OfferFields {
-    public String kindName;
-    public String data;
-    public long until;
-    public String wallet;
-  }
+  public record OfferFields(String kindName, long until, String data, String wallet) {}
 }

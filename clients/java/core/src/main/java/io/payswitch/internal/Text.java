@@ -5,13 +5,14 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.nio.ByteBuffer;
 import java.nio.charset.CharacterCodingException;
+import java.util.HexFormat;
 
 /**
  * The protocol's text encodings. Encoded text is a string with one char for each byte, so that its
  * length and order are those on the wire.
  */
 public final class Text {
-  private static final String DIGITS = "0123456789ABCDEF";
+  private static final HexFormat HEX = HexFormat.of().withUpperCase();
 
   private Text() {}
 
@@ -28,7 +29,7 @@ public final class Text {
     var out = new StringBuilder(bytes.length);
     for (byte b : bytes) {
       if (b == '%' || b == '&' || b == '=' || (plain && (b < ' ' || b > '~'))) {
-        out.append('%').append(DIGITS.charAt(b >> 4 & 15)).append(DIGITS.charAt(b & 15));
+        HEX.toHexDigits(out.append('%'), b);
       } else {
         out.append((char) (b & 255));
       }
@@ -51,29 +52,8 @@ public final class Text {
     }
     try {
       return UTF_8.newDecoder().decode(bytes.flip()).toString();
-    } catch (CharacterCodingException e) {
+    } catch (CharacterCodingException _) {
       return new String(wire.getBytes(ISO_8859_1), UTF_8);
     }
-  }
-
-  /** Returns lower-case hex digits. */
-  public static String hex(byte[] bytes) {
-    var out = new StringBuilder();
-    for (byte b : bytes) {
-      out.append(Character.forDigit(b >> 4 & 15, 16)).append(Character.forDigit(b & 15, 16));
-    }
-    return out.toString();
-  }
-
-  /** Parses hex digits. Errors do not quote them, since they may be a secret. */
-  public static byte[] unhex(String hex) {
-    if (hex.length() % 2 != 0 || hex.chars().anyMatch(c -> Character.digit(c, 16) < 0)) {
-      throw new IllegalArgumentException("expected pairs of hex digits");
-    }
-    byte[] bytes = new byte[hex.length() / 2];
-    for (int i = 0; i < bytes.length; i++) {
-      bytes[i] = (byte) Integer.parseInt(hex, 2 * i, 2 * i + 2, 16);
-    }
-    return bytes;
   }
 }

@@ -54,7 +54,7 @@ final class Cluster {
     this.loop = loop;
     dialer = new Dialer(loop, credentials);
     addresses.forEach(
-        (id, address) -> sites.computeIfAbsent(id, i -> new Site()).address = address);
+        (id, address) -> sites.computeIfAbsent(id, _ -> new Site()).address = address);
   }
 
   static long nowMs() {
@@ -176,7 +176,7 @@ final class Cluster {
   void send(Exchange exchange) {
     Connection connection = null;
     if (leaders.length > 0 && nowMs() < exchange.deadlineMs) {
-      exchange.shard = Frames.shard(exchange.attempt.request.text("mch_id"), leaders.length);
+      exchange.shard = Frames.shard(exchange.attempt.request().text("mch_id"), leaders.length);
       connection = route(leaders[exchange.shard], exchange.attempt);
     }
     if (connection != null) {
@@ -192,9 +192,9 @@ final class Cluster {
 
   /** Prefers the leader, then the next healthy site, which forwards, then any open connection. */
   private Connection route(int leader, Attempt attempt) {
-    int avoid = attempt.avoidServer;
+    int avoid = attempt.avoidServer();
     // Returning to the leader after every failure would alternate between two faulty sites.
-    Connection choice = leader == avoid || attempt.failovers > 1 ? null : healthy(leader);
+    Connection choice = leader == avoid || attempt.failovers() > 1 ? null : healthy(leader);
     int id = avoid == 0 ? leader : avoid;
     for (int i = 0; choice == null && i < sites.size(); i++) {
       id = Objects.requireNonNullElse(sites.higherKey(id), sites.firstKey());

@@ -145,7 +145,7 @@ final class Connection {
 
   /** Adds a request to the next batch, or rejects it. */
   void send(Exchange exchange) {
-    boolean retry = exchange.attempt.retry;
+    boolean retry = exchange.attempt.retry();
     long throttledMs = pending.size() >= throttleMax && !retry ? throttledMs() : 0;
     if (throttledMs > 0) {
       Reply reply = Reply.unsent("OVERLOADED", Again.NEVER, "throttled by site " + site, null);
@@ -194,7 +194,7 @@ final class Connection {
     }
     // If decoding throws, the connection closes and the request counts as unanswered.
     var decoder = new Decoder(body);
-    Reply reply = decoder.response(kind, exchange.attempt.request);
+    Reply reply = decoder.response(kind, exchange.attempt.request());
     pending.remove(id);
     cluster.onHint(exchange.shard, decoder.leaderHint);
     if ("NOT_LEADER".equals(reply.code) && decoder.leaderHint != 0) {
@@ -218,7 +218,7 @@ final class Connection {
         || pending.values().stream().anyMatch(e -> now >= e.deadlineMs + OVERDUE_MAX_MS)) {
       close(new IOException("the site did not respond in time"));
     } else if (silentTicks >= SUSPECT_TICKS && cluster.hasHealthySite()) {
-      abandon(exchange -> true, "is silent", null);
+      abandon(_ -> true, "is silent", null);
     } else if (silentTicks >= PING_TICKS && !pinging && greeted && !streams.isEmpty()) {
       // Netty has no keep-alive of its own.
       pinging = true;
@@ -248,7 +248,7 @@ final class Connection {
 
   private void release(Throwable cause) {
     cluster.connections.remove(this);
-    abandon(exchange -> true, "disconnected", cause);
+    abandon(_ -> true, "disconnected", cause);
     pending.clear();
     if (quic != null) {
       quic.close(true, 0, Unpooled.EMPTY_BUFFER);

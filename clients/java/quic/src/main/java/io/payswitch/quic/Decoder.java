@@ -189,18 +189,17 @@ final class Decoder {
     ByteBuf content = parts.get(kind);
     try {
       return content == null ? absent : read.apply(content);
-    } catch (IndexOutOfBoundsException e) {
+    } catch (IndexOutOfBoundsException _) {
       return absent;
     }
   }
 
   private Snapshot.OfferFields offer(ByteBuf part) {
-    var offer = new Snapshot.OfferFields();
-    offer.kindName = Names.OFFER_KINDS.of(part.readUnsignedByte());
-    offer.until = part.readLongLE();
-    offer.data = part.toString(UTF_8);
-    offer.wallet = part(OFFER_WALLET, Decoder::text, null);
-    return offer;
+    return new Snapshot.OfferFields(
+        Names.OFFER_KINDS.of(part.readUnsignedByte()),
+        part.readLongLE(),
+        part.toString(UTF_8),
+        part(OFFER_WALLET, Decoder::text, null));
   }
 
   private static Map<String, String> tags(ByteBuf part) {

@@ -49,7 +49,7 @@ final class Dialer {
             (remote, tls) -> open(connection, remote, tls),
             loop)
         .whenCompleteAsync(
-            (unused, error) -> {
+            (_, error) -> {
               if (error != null) {
                 connection.close(error.getCause());
               }
@@ -122,8 +122,7 @@ final class Dialer {
 
     @Override
     public void userEventTriggered(ChannelHandlerContext context, Object event) {
-      if (event instanceof QuicConnectionCloseEvent) {
-        var close = (QuicConnectionCloseEvent) event;
+      if (event instanceof QuicConnectionCloseEvent close) {
         String why =
             close.isApplicationClose()
                 ? Names.CLOSE_CODES.of(close.error())

@@ -13,6 +13,6 @@ final class Exchange {
 
   Exchange(Attempt attempt) {
     this.attempt = attempt;
-    deadlineMs = Cluster.nowMs() + attempt.timeoutMs;
+    deadlineMs = Cluster.nowMs() + attempt.timeoutMs();
   }
 }

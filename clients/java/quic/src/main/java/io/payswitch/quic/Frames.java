@@ -75,22 +75,22 @@ final class Frames {
 
   static void request(ByteBuf out, long correlation, Attempt attempt) {
     final int start = out.writerIndex();
-    Op op = attempt.request.op;
+    Op op = attempt.request().op;
     header(out, kind(op), correlation, 0);
-    fields(out, attempt.request, (int) attempt.waitMs);
-    signature(out, attempt.signatures, 0);
+    fields(out, attempt.request(), (int) attempt.waitMs());
+    signature(out, attempt.signatures(), 0);
     if (op.createsPayment()) {
-      signature(out, attempt.signatures, 1);
+      signature(out, attempt.signatures(), 1);
     }
-    if (attempt.request.caller != null) {
-      byte[] address = attempt.request.caller.getAddress();
+    if (attempt.request().caller != null) {
+      byte[] address = attempt.request().caller.getAddress();
       out.writeByte(PART_CALLER).writeShortLE(16);
       if (address.length == 4) {
         out.writeZero(10).writeShort(0xffff);
       }
       out.writeBytes(address);
     }
-    if (attempt.longPoll) {
+    if (attempt.longPoll()) {
       out.writeByte(PART_WATCH).writeShortLE(0);
     }
     out.setIntLE(start, out.writerIndex() - start - HEADER);
@@ -98,33 +98,22 @@ final class Frames {
 
   private static void fields(ByteBuf out, Request request, int wait) {
     switch (request.op) {
-      case PAY:
-      case AUTHORISE:
-        payment(out, request, wait);
-        break;
-      case QUERY:
-      case CLOSE:
-      case REVERSE:
-        order(out.writeIntLE(wait).writeByte((int) request.number("refresh")), request);
-        break;
-      case CAPTURE:
-      case REFUND:
+      case PAY, AUTHORISE -> payment(out, request, wait);
+      case QUERY, CLOSE, REVERSE ->
+          order(out.writeIntLE(wait).writeByte((int) request.number("refresh")), request);
+      case CAPTURE, REFUND -> {
         currency(out.writeLongLE(request.number("amount")).writeIntLE(wait), request);
         order(out, request);
         if (request.op == Op.REFUND) {
           texts(out, request, "out_refund_no", "reason");
         }
-        break;
-      case QUERY_REFUND:
-      case QUERY_SHARE:
+      }
+      case QUERY_REFUND, QUERY_SHARE -> {
         order(out, request);
         texts(out, request, request.op == Op.QUERY_REFUND ? "out_refund_no" : "out_share_no");
-        break;
-      case SHARE:
-        share(out, request, wait);
-        break;
-      default:
-        throw new IllegalArgumentException(request.op + " needs the HTTP transport");
+      }
+      case SHARE -> share(out, request, wait);
+      default -> throw new IllegalArgumentException(request.op + " needs the HTTP transport");
     }
   }
 
@@ -160,8 +149,8 @@ final class Frames {
   private static void signature(ByteBuf out, List<Auth> signatures, int index) {
     if (index < signatures.size()) {
       Auth auth = signatures.get(index);
-      out.writeIntLE(auth.keyId).writeLongLE(auth.timestamp).writeLongLE(auth.nonce);
-      out.writeByte(auth.signature.length).writeBytes(auth.signature);
+      out.writeIntLE(auth.keyId()).writeLongLE(auth.timestamp()).writeLongLE(auth.nonce());
+      out.writeByte(auth.signature().length).writeBytes(auth.signature());
     } else {
       out.writeZero(4 + 8 + 8 + 1);
     }

@@ -68,7 +68,7 @@ public final class Subscription implements AutoCloseable {
   private void onLoop(Runnable task) {
     try {
       cluster.loop.execute(task);
-    } catch (RejectedExecutionException e) {
+    } catch (RejectedExecutionException _) {
       // The transport is closed, and so are the streams that the task concerns.
     }
   }
@@ -119,7 +119,7 @@ public final class Subscription implements AutoCloseable {
         // The event counts as queued until its ACK is written, which bounds the unsent ACKs.
         queued++;
         write(Frames.simple(Frames.ACK, correlation, Long.parseUnsignedLong(event.getId())))
-            .addListener(written -> onHandled());
+            .addListener(_ -> onHandled());
       }
     }
 

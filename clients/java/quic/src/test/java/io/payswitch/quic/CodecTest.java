@@ -18,7 +18,6 @@ import io.payswitch.internal.Reply;
 import io.payswitch.internal.Reply.Again;
 import io.payswitch.internal.Request;
 import io.payswitch.internal.Snapshot;
-import io.payswitch.internal.Text;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.util.Locale;
@@ -27,7 +26,6 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.function.Consumer;
 import java.util.function.IntPredicate;
-import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Test;
@@ -83,11 +81,9 @@ class CodecTest {
         Stream.of("key", "second.key")
             .filter(v::containsKey)
             .map(name -> key((int) number(v, name + "_id"), v.get(name).split(" ")))
-            .collect(Collectors.toList());
-    var attempt = new Attempt();
-    attempt.request = request;
-    attempt.waitMs = number(v, "wait");
-    attempt.signatures = Auth.sign(request, keys, number(v, "timestamp"), number(v, "nonce"));
+            .toList();
+    var signatures = Auth.sign(request, keys, number(v, "timestamp"), number(v, "nonce"));
+    var attempt = new Attempt(request, signatures, 0, number(v, "wait"), false, false, 0, 0);
     ByteBuf frame = Unpooled.buffer();
     Frames.request(frame, number(v, "correlation"), attempt);
     assertEquals(v.get("frame"), ByteBufUtil.hexDump(frame));
@@ -204,7 +200,7 @@ class CodecTest {
 
   @Test
   void repeatedShortAndTruncatedPartsAreSkipped() throws IOException {
-    byte[] parts = Text.unhex("0a020002ff" + "0a010001" + "1e010005" + "02080001");
+    byte[] parts = ByteBufUtil.decodeHexDump("0a020002ff" + "0a010001" + "1e010005" + "02080001");
     Snapshot value = decode(Vectors.frame("pay: paid").writeBytes(parts)).value;
     assertEquals("DO_NOT_RETRY", value.retryAdvice);
     assertNull(value.payerAmount);
@@ -230,13 +226,13 @@ class CodecTest {
 
   @Test
   void paidPaymentsNameTheirWallet() throws IOException {
-    byte[] part = Text.unhex("28070006616c69706179");
+    byte[] part = ByteBufUtil.decodeHexDump("28070006616c69706179");
     assertEquals("alipay", decode(Vectors.frame("pay: paid").writeBytes(part)).value.wallet);
   }
 
   @Test
   void waitingChargesHaveTheirDeadline() throws IOException {
-    byte[] part = Text.unhex("2e08000701000000000000");
+    byte[] part = ByteBufUtil.decodeHexDump("2e08000701000000000000");
     assertEquals(263, decode(Vectors.frame("pay: paid").writeBytes(part)).value.executesBy);
   }
 
@@ -256,7 +252,9 @@ class CodecTest {
 
   @Test
   void eventsCarryTheirContext() throws IOException {
-    byte[] parts = Text.unhex("0508000101610425323562" + "200200016c" + "2102000163" + "13010002");
+    byte[] parts =
+        ByteBufUtil.decodeHexDump(
+            "0508000101610425323562" + "200200016c" + "2102000163" + "13010002");
     Event event =
         new Decoder(Vectors.frame("event: paid").writeBytes(parts).skipBytes(Frames.HEADER))
             .event();

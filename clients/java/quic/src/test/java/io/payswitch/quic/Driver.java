@@ -93,78 +93,55 @@ final class Driver {
 
   private CompletableFuture<?> run(Command c) throws IOException {
     PayswitchClient client = shared.withTimeout(Duration.ofMillis(c.timeoutMs));
-    switch (c.op) {
-      case "pay":
-        return c.resumed
-            ? client.resumed().payAsync(PaymentRequest.fromJson(c.payment().toJson()))
-            : client.payAsync(c.payment());
-      case "list":
-        return client.listAsync(c.mchId, c.filters);
-      case "list_refunds":
-        return client.listRefundsAsync(c.mchId, c.outTradeNo);
-      case "authorise":
-        return client.authoriseAsync(c.payment());
-      case "capture":
-        return client.captureAsync(c.mchId, c.outTradeNo, c.amount, c.currency);
-      case "query":
-        return client.queryAsync(c.mchId, c.outTradeNo);
-      case "wait":
-        return client.waitPaymentAsync(c.mchId, c.outTradeNo);
-      case "close":
-        return client.closePaymentAsync(c.mchId, c.outTradeNo);
-      case "reverse":
-        return client.reverseAsync(c.mchId, c.outTradeNo);
-      case "refund":
-        return client.refundAsync(
-            new RefundRequest(c.mchId, c.outTradeNo, c.outRefundNo, c.amount, c.currency)
-                .reason(c.reason));
-      case "query_refund":
-        return client.queryRefundAsync(c.mchId, c.outTradeNo, c.outRefundNo);
-      case "wait_refund":
-        return client.waitRefundAsync(c.mchId, c.outTradeNo, c.outRefundNo);
-      case "share":
-        return client.shareAsync(c.share().description(c.description));
-      case "query_share":
-        return client.queryShareAsync(c.mchId, c.outTradeNo, c.outShareNo);
-      case "wait_share":
-        return client.waitShareAsync(c.mchId, c.outTradeNo, c.outShareNo);
-      case "create_link":
-        return client.createLinkAsync(
-            new LinkRequest(
-                c.mchId,
-                c.outTradeNo,
-                c.amount,
-                c.currency,
-                c.subject,
-                Instant.ofEpochMilli(c.timeExpire)));
-      case "query_link":
-        return client.queryLinkAsync(c.mchId, c.outTradeNo);
-      case "close_link":
-        return client.closeLinkAsync(c.mchId, c.outTradeNo);
-      case "query_agreement":
-        return client.queryAgreementAsync(c.mchId, c.outTradeNo, c.signScene);
-      case "cancel_agreement":
-        return client.cancelAgreementAsync(c.mchId, c.outTradeNo, c.signScene);
-      case "offer_signing":
-        return client.offerSigningAsync(
-            new SigningRequest(c.mchId, c.signingId, SigningRequest.Form.MINIPROGRAM, c.tags));
-      case "query_signing":
-        return client.querySigningAsync(c.signing());
-      case "signing_notice":
-        return client.sendSigningNoticeAsync(c.signing(), c.amount);
-      case "cancel_signing":
-        return client.cancelSigningAsync(c.signing());
-      case "portal_session":
-        return client.createPortalSessionAsync(c.portal.request(c.mchId));
-      case "subscribe":
-        return CompletableFuture.completedFuture(
-            ((QuicTransport) transport)
-                .subscribe(event -> print(Map.of("event", describe(event)))));
-      case "verify_webhook":
-        return verify(c);
-      default:
-        throw new IllegalArgumentException(c.op);
-    }
+    return switch (c.op) {
+      case "pay" ->
+          c.resumed
+              ? client.resumed().payAsync(PaymentRequest.fromJson(c.payment().toJson()))
+              : client.payAsync(c.payment());
+      case "list" -> client.listAsync(c.mchId, c.filters);
+      case "list_refunds" -> client.listRefundsAsync(c.mchId, c.outTradeNo);
+      case "authorise" -> client.authoriseAsync(c.payment());
+      case "capture" -> client.captureAsync(c.mchId, c.outTradeNo, c.amount, c.currency);
+      case "query" -> client.queryAsync(c.mchId, c.outTradeNo);
+      case "wait" -> client.waitPaymentAsync(c.mchId, c.outTradeNo);
+      case "close" -> client.closePaymentAsync(c.mchId, c.outTradeNo);
+      case "reverse" -> client.reverseAsync(c.mchId, c.outTradeNo);
+      case "refund" ->
+          client.refundAsync(
+              new RefundRequest(c.mchId, c.outTradeNo, c.outRefundNo, c.amount, c.currency)
+                  .reason(c.reason));
+      case "query_refund" -> client.queryRefundAsync(c.mchId, c.outTradeNo, c.outRefundNo);
+      case "wait_refund" -> client.waitRefundAsync(c.mchId, c.outTradeNo, c.outRefundNo);
+      case "share" -> client.shareAsync(c.share().description(c.description));
+      case "query_share" -> client.queryShareAsync(c.mchId, c.outTradeNo, c.outShareNo);
+      case "wait_share" -> client.waitShareAsync(c.mchId, c.outTradeNo, c.outShareNo);
+      case "create_link" ->
+          client.createLinkAsync(
+              new LinkRequest(
+                  c.mchId,
+                  c.outTradeNo,
+                  c.amount,
+                  c.currency,
+                  c.subject,
+                  Instant.ofEpochMilli(c.timeExpire)));
+      case "query_link" -> client.queryLinkAsync(c.mchId, c.outTradeNo);
+      case "close_link" -> client.closeLinkAsync(c.mchId, c.outTradeNo);
+      case "query_agreement" -> client.queryAgreementAsync(c.mchId, c.outTradeNo, c.signScene);
+      case "cancel_agreement" -> client.cancelAgreementAsync(c.mchId, c.outTradeNo, c.signScene);
+      case "offer_signing" ->
+          client.offerSigningAsync(
+              new SigningRequest(c.mchId, c.signingId, SigningRequest.Form.MINIPROGRAM, c.tags));
+      case "query_signing" -> client.querySigningAsync(c.signing());
+      case "signing_notice" -> client.sendSigningNoticeAsync(c.signing(), c.amount);
+      case "cancel_signing" -> client.cancelSigningAsync(c.signing());
+      case "portal_session" -> client.createPortalSessionAsync(c.portal.request(c.mchId));
+      case "subscribe" ->
+          CompletableFuture.completedFuture(
+              ((QuicTransport) transport)
+                  .subscribe(event -> print(Map.of("event", describe(event)))));
+      case "verify_webhook" -> verify(c);
+      default -> throw new IllegalArgumentException(c.op);
+    };
   }
 
   private static CompletableFuture<Event> verify(Command c) {
@@ -183,12 +160,10 @@ final class Driver {
         "result",
         error == null ? "ok" : error instanceof OutcomeUnknownException ? "unknown" : "rejected");
     out.put("detail", Objects.toString(error, null));
-    if (error instanceof RejectedException) {
-      var rejection = (RejectedException) error;
+    if (error instanceof RejectedException rejection) {
       out.put("code", rejection.getCode());
       rejection.getExisting().ifPresent(payment -> out.put("existing", payment.getState()));
-    } else if (error instanceof OutcomeUnknownException) {
-      var unknown = (OutcomeUnknownException) error;
+    } else if (error instanceof OutcomeUnknownException unknown) {
       unknown.getExisting().ifPresent(payment -> out.put("existing", payment.getState()));
     }
     print(out);
@@ -196,50 +171,50 @@ final class Driver {
 
   private static Map<String, Object> describe(Object value) {
     var out = new HashMap<String, Object>();
-    if (value instanceof Transaction) {
-      var t = (Transaction) value;
+    if (value instanceof Transaction t) {
       out.putAll(
           Map.of("state", t.getStateName(), "amount", t.getAmount(), "replayed", t.isReplayed()));
     }
-    if (value instanceof Payment) {
-      var payment = (Payment) value;
-      out.put("final", payment.isFinal());
-      out.put("refunded", payment.getRefunded());
-      out.put("transaction_id", payment.getTransactionId().orElse(null));
-      out.put("offer", payment.getOffer().map(Offer::getData).orElse(null));
-      out.put("executes_by", payment.getExecutesBy().map(Instant::toEpochMilli).orElse(0L));
-    } else if (value instanceof Agreement) {
-      var agreement = (Agreement) value;
-      out.put("state", agreement.getState());
-      out.put("wallet", agreement.getWallet().orElse(null));
-      out.put("agreement_no", agreement.getNumber().orElse(null));
-    } else if (value instanceof Signing) {
-      var signing = (Signing) value;
-      out.putAll(describe(signing.getAgreement()));
-      out.put("account", signing.getRef().getAccount());
-      out.put("offer", signing.getOffer().map(Offer::getData).orElse(null));
-    } else if (value instanceof Refund) {
-      out.put("refunded", ((Refund) value).getRefunded());
-      out.put("transaction_id", ((Refund) value).getTransactionId());
-    } else if (value instanceof Page) {
-      out.put("lines", ((Page) value).getLines().stream().map(Driver::describe).toArray());
-      out.put("next", ((Page) value).getNext().orElse(""));
-    } else if (value instanceof Page.Line) {
-      var line = (Page.Line) value;
-      out.putAll(Map.of("kind", line.getKind(), "net", line.getNet()));
-      out.put("tags", line.getTags().orElse(null));
-    } else if (value instanceof NewLink) {
-      out.put("url", ((NewLink) value).getUrl());
-    } else if (value instanceof PortalSession) {
-      out.put("url", ((PortalSession) value).getUrl());
-    } else if (value instanceof Link) {
-      out.putAll(Map.of("state", ((Link) value).getState(), "amount", ((Link) value).getAmount()));
-    } else if (value instanceof Event) {
-      var event = (Event) value;
-      out.put("mch_id", event.getMchId());
-      out.put("out_trade_no", event.getOutTradeNo());
-      out.put("out_refund_no", event.getOutRefundNo().orElse(""));
-      out.putAll(Map.of("state", event.getState(), "amount", event.getAmount()));
+    switch (value) {
+      case Payment payment -> {
+        out.put("final", payment.isFinal());
+        out.put("refunded", payment.getRefunded());
+        out.put("transaction_id", payment.getTransactionId().orElse(null));
+        out.put("offer", payment.getOffer().map(Offer::getData).orElse(null));
+        out.put("executes_by", payment.getExecutesBy().map(Instant::toEpochMilli).orElse(0L));
+      }
+      case Agreement agreement -> {
+        out.put("state", agreement.getState());
+        out.put("wallet", agreement.getWallet().orElse(null));
+        out.put("agreement_no", agreement.getNumber().orElse(null));
+      }
+      case Signing signing -> {
+        out.putAll(describe(signing.getAgreement()));
+        out.put("account", signing.getRef().getAccount());
+        out.put("offer", signing.getOffer().map(Offer::getData).orElse(null));
+      }
+      case Refund refund -> {
+        out.put("refunded", refund.getRefunded());
+        out.put("transaction_id", refund.getTransactionId());
+      }
+      case Page page -> {
+        out.put("lines", page.getLines().stream().map(Driver::describe).toArray());
+        out.put("next", page.getNext().orElse(""));
+      }
+      case Page.Line line -> {
+        out.putAll(Map.of("kind", line.getKind(), "net", line.getNet()));
+        out.put("tags", line.getTags().orElse(null));
+      }
+      case NewLink link -> out.put("url", link.getUrl());
+      case PortalSession session -> out.put("url", session.getUrl());
+      case Link link -> out.putAll(Map.of("state", link.getState(), "amount", link.getAmount()));
+      case Event event -> {
+        out.put("mch_id", event.getMchId());
+        out.put("out_trade_no", event.getOutTradeNo());
+        out.put("out_refund_no", event.getOutRefundNo().orElse(""));
+        out.putAll(Map.of("state", event.getState(), "amount", event.getAmount()));
+      }
+      case null, default -> {}
     }
     return out;
   }
@@ -260,11 +235,7 @@ final class Driver {
     Map<String, Key> keys = Map.of();
   }
 
-  private static final class Key {
-    int id;
-    String algorithm;
-    String secret;
-
+  private record Key(int id, String algorithm, String secret) {
     MerchantKey parse() {
       return algorithm.equals("hmac")
           ? MerchantKey.hmac(id, secret)

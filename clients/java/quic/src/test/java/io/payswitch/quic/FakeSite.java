@@ -37,12 +37,7 @@ final class FakeSite implements AutoCloseable {
   private final Channel socket;
   private volatile Channel control;
 
-  static final class Received {
-    Channel stream;
-    int kind;
-    long correlation;
-    ByteBuf body;
-
+  record Received(Channel stream, int kind, long correlation, ByteBuf body) {
     void respond(String vector) throws IOException {
       respond(Vectors.frame(vector));
     }
@@ -99,12 +94,7 @@ final class FakeSite implements AutoCloseable {
 
   private void onFrame(Channel stream, int kind, long correlation, ByteBuf body) {
     if (kind != Frames.PING) {
-      var frame = new Received();
-      frame.stream = stream;
-      frame.kind = kind;
-      frame.correlation = correlation;
-      frame.body = Unpooled.copiedBuffer(body);
-      received.add(frame);
+      received.add(new Received(stream, kind, correlation, Unpooled.copiedBuffer(body)));
     } else if (!silent) {
       stream.writeAndFlush(Frames.simple(Frames.PING | Frames.REPLY, correlation, 0, 0));
       pings.release();

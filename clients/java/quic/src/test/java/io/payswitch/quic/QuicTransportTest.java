@@ -177,7 +177,7 @@ class QuicTransportTest {
     var first = one.received.take();
     three.announce(Vectors.frame("leaders"));
     var second = three.received.take();
-    assertEquals(first.body, second.body);
+    assertEquals(first.body(), second.body());
     second.respond("pay refused: EXPIRED");
     assertUnknown(call);
 
@@ -237,7 +237,7 @@ class QuicTransportTest {
     var old = one.received.take();
     announce(one, Vectors.frame("goaway: DRAINING").setIntLE(20, 60_000));
     pay();
-    assertNotEquals(old.stream.parent(), one.received.take().stream.parent());
+    assertNotEquals(old.stream().parent(), one.received.take().stream().parent());
     old.respond("pay refused: EXPIRED");
     assertEquals("EXPIRED", rejection(before).getCode());
   }
@@ -274,8 +274,8 @@ class QuicTransportTest {
     final var call = pay();
     one.received.take().respond(Frames.simple(0x90, 0, 300));
     one.received.take().respond(Frames.simple(0x90, 0).setIntLE(0, Frames.BODY_MAX + 1));
-    ((QuicStreamChannel) one.received.take().stream).shutdownOutput(7);
-    one.received.take().stream.close();
+    ((QuicStreamChannel) one.received.take().stream()).shutdownOutput(7);
+    one.received.take().stream().close();
     one.received.take();
     client.close();
     assertUnknown(call);
@@ -320,9 +320,9 @@ class QuicTransportTest {
     for (var address : encodings.entrySet()) {
       var view = client.withCaller(InetAddress.getByName(address.getKey()));
       pay(view.withTimeout(Duration.ofHours(1)));
-      ByteBuf body = one.received.take().body;
+      ByteBuf body = one.received.take().body();
       pay();
-      body.skipBytes(one.received.take().body.readableBytes());
+      body.skipBytes(one.received.take().body().readableBytes());
       assertEquals("041000" + address.getValue(), ByteBufUtil.hexDump(body));
     }
   }
@@ -392,10 +392,10 @@ class QuicTransportTest {
     feed.respond("event: paid");
     feed.respond("event: refunded");
     var ack = one.received.take();
-    assertEquals(Frames.ACK, ack.kind);
-    assertEquals(78, ack.body.readLongLE());
+    assertEquals(Frames.ACK, ack.kind());
+    assertEquals(78, ack.body().readLongLE());
     subscription.close();
-    feed.stream.closeFuture().sync();
+    feed.stream().closeFuture().sync();
   }
 
   @Test
@@ -420,7 +420,7 @@ class QuicTransportTest {
       assertFalse(blocked.isDone());
       final var call = pay();
       var request = one.received.take();
-      while (request.kind == Frames.ACK) {
+      while (request.kind() == Frames.ACK) {
         request = one.received.take();
       }
       request.respond(PAID);

@@ -1,8 +1,8 @@
 package io.payswitch.quic;
 
 import io.netty.buffer.ByteBuf;
+import io.netty.buffer.ByteBufUtil;
 import io.netty.buffer.Unpooled;
-import io.payswitch.internal.Text;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -34,7 +34,7 @@ final class Vectors {
   }
 
   static ByteBuf frame(Map<String, String> vector) {
-    return Unpooled.buffer().writeBytes(Text.unhex(vector.get("frame")));
+    return Unpooled.buffer().writeBytes(ByteBufUtil.decodeHexDump(vector.get("frame")));
   }
 
   static ByteBuf frame(String name) throws IOException {
