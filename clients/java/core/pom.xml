@@ -19,11 +19,11 @@
       <artifactId>gson</artifactId>
       <version>2.15.0</version>
     </dependency>
-    <!-- For its annotations and the tests. Applications do not inherit it. -->
+    <!-- For the tests, and the annotations that it shares with Jackson 2. Not inherited. -->
     <dependency>
-      <groupId>com.fasterxml.jackson.core</groupId>
+      <groupId>tools.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>
-      <version>2.23.1</version>
+      <version>3.3.0</version>
       <scope>provided</scope>
     </dependency>
   </dependencies>
