@@ -2,6 +2,7 @@
 
 mod prehash;
 mod service_accounts;
+mod unknown_key;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
