@@ -55,7 +55,12 @@ impl Detail {
 
     /// Appends the part to a body.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        put_part(out, part::DETAIL, |out| out.extend_from_slice(self.0.as_bytes()));
+        Self::encode_text(&self.0, out);
+    }
+
+    /// Appends the part for a borrowed text.
+    pub fn encode_text(text: &str, out: &mut Vec<u8>) {
+        put_part(out, part::DETAIL, |out| out.extend_from_slice(text.as_bytes()));
     }
 }
 

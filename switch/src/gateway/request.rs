@@ -8,12 +8,12 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use protocol::code::Code;
-use protocol::frame::Header;
+use protocol::frame::{self, Header};
 use protocol::id::MchId;
 use protocol::message::{
-    Ack, Auth, Capture, DecodeError, DeliveryAttempt, DeliveryCause, DomainToken, ErrorFrame,
-    LongPoll, OAuthCode, OrderRef, OrderRequest, Parts, Pay, Ping, QueryRefund, Refund, Share,
-    Stalled, Subscribe, kind,
+    Ack, Auth, Capture, DecodeError, DeliveryAttempt, DeliveryCause, Detail, DomainToken,
+    ErrorFrame, LongPoll, OAuthCode, OrderRef, OrderRequest, Parts, Pay, Ping, QueryRefund, Refund,
+    Share, Stalled, Subscribe, kind,
 };
 
 use crate::clock;
@@ -55,11 +55,39 @@ struct Rejection {
     leader: u8,
     /// The field at fault.
     field: Option<&'static str>,
+    /// The cause, in English.
+    detail: Option<&'static str>,
 }
+
+impl Rejection {
+    /// Adds a cause if the code is `UNKNOWN_KEY`.
+    fn explain_key(self, cause: &'static str) -> Self {
+        Self { detail: (self.code == Code::UnknownKey).then_some(cause), ..self }
+    }
+}
+
+/// Why the credential got `UNKNOWN_KEY`. The text depends only on the request, because its sender
+/// is not authenticated and must not learn which credentials the merchant has.
+fn unknown_key_cause(auth: &Auth<'_>) -> &'static str {
+    match (auth.key_id, auth.signature) {
+        (0, []) => {
+            "the request is unsigned, but this gateway must sign: use the merchant's signing key, \
+             which an operator adds with `payswitch admin merchant put`"
+        }
+        (0, _) => "the API token is not valid for this merchant",
+        _ => {
+            "the merchant has no signing key with this ID; an operator adds one with `payswitch \
+             admin merchant put`"
+        }
+    }
+}
+
+const UNKNOWN_SECOND_KEY: &str =
+    "the second signature needs another of the merchant's signing keys, and no API token";
 
 impl From<Code> for Rejection {
     fn from(code: Code) -> Self {
-        Self { code, leader: 0, field: None }
+        Self { code, leader: 0, field: None, detail: None }
     }
 }
 
@@ -176,9 +204,12 @@ impl Context<'_> {
                 return Ok((auth_hash, false));
             }
             let directory = self.server.merchants.directory.borrow();
-            let result =
-                directory.verify_second(&pay.mch_id, &pay.auth, &pay.second, signed.canonical);
-            result.map(|()| (auth_hash, true)).map_err(|code| self.to_rejection(&pay.mch_id, code))
+            directory
+                .verify_second(&pay.mch_id, &pay.auth, &pay.second, signed.canonical)
+                .map(|()| (auth_hash, true))
+                .map_err(|code| {
+                    self.to_rejection(&pay.mch_id, code).explain_key(UNKNOWN_SECOND_KEY)
+                })
         })?;
         let by = Authorised { mch_id: &pay.mch_id, auth_hash, second_signed };
         if let Some(to) = self.dispatch(shard, &by, pay.wait_ms, body)? {
@@ -377,9 +408,9 @@ impl Context<'_> {
             }));
         }
         let out = &mut self.stream.buffer.borrow_mut();
-        let start = protocol::frame::begin(out, waiter.kind | kind::REPLY, waiter.correlation);
+        let start = frame::begin(out, waiter.kind | kind::REPLY, waiter.correlation);
         out.extend_from_slice(&Code::Ok.wire().to_le_bytes());
-        protocol::frame::end(out, start);
+        frame::end(out, start);
         true
     }
 
@@ -456,7 +487,7 @@ impl Context<'_> {
                 self.server.clocks.record_stale(auth.timestamp_ms, now_ms);
                 self.to_rejection(mch_id, code)
             }
-            code => self.to_rejection(mch_id, code),
+            code => self.to_rejection(mch_id, code).explain_key(unknown_key_cause(auth)),
         })
     }
 
@@ -510,7 +541,12 @@ impl Context<'_> {
         reply.body.set_leader_hint(rejection.leader);
         reply.body.field_at_fault = rejection.field;
         let out = &mut self.stream.buffer.borrow_mut();
-        crate::gateway::encode_reply(&reply, &[], out);
+        let start = frame::begin(out, self.waiter.kind | kind::REPLY, self.waiter.correlation);
+        reply.body.encode(out);
+        if let Some(detail) = rejection.detail {
+            Detail::encode_text(detail, out);
+        }
+        frame::end(out, start);
         true
     }
 
