@@ -1,43 +1,41 @@
 //! A minimal gateway to copy from: makes one payment and queries its state.
 //!
-//! ```text
-//! payswitch init --dir demo
-//! loadgen channel --config demo/channel.toml &
-//! payswitch serve --config demo/site-1.toml &
-//! cargo run -p protocol --features client --example pay -- \
-//!     127.0.0.1:7400 demo/certs MERCHANT KEY_ID SECRET_HEX ORDER_NUMBER
-//! ```
-//!
-//! The address is `gateway.listen` of `site-1.toml`. The merchant, key id and secret are in
-//! `gateway-merchants.toml`.
+//! `docs/integrate/gateway.md` sets up its certificate and its merchant, and runs it.
 
 use protocol::client::{Client, ClientConfig, Signer, Site};
 use protocol::code::{Method, Scene};
 use protocol::id::{MchId, OutTradeNo};
-use protocol::message::{Auth, FieldAtFault, OrderRef, OrderRequest, Pay, Tags};
+use protocol::message::{Auth, OrderRef, OrderRequest, Pay, Tags};
 use protocol::money::{Amount, Currency};
 use protocol::sign::SigningKey;
 use std::error::Error;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+const USAGE: &str = "usage: PAYSWITCH_SECRET=HEX pay ADDRESS CERTS GATEWAY MERCHANT ORDER_ID";
+/// The `key_id` of the merchant's signing key.
+const KEY_ID: u32 = 1;
 /// How long to wait for a response. After that the outcome is unknown.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [address, certs, merchant, key_id, secret, order_id] = args.as_slice() else {
-        return Err("usage: pay ADDRESS CERTS MERCHANT KEY_ID SECRET_HEX ORDER_NUMBER".into());
+    let [address, certs, gateway, merchant, order_id] = args.as_slice() else {
+        return Err(USAGE.into());
     };
-    let site = Site { address: address.parse()?, server_name: "site-1.site.payswitch".into() };
-    let pem = |name: &str| std::fs::read(format!("{certs}/{name}"));
-    let config = ClientConfig::new(vec![site], pem("ca.pem")?, pem("gw-1.pem")?, pem("gw-1.key")?);
-    let client = Client::connect(config).await?;
+    let secret = std::env::var("PAYSWITCH_SECRET").map_err(|_| USAGE)?;
+    let signer = Signer::new(KEY_ID, SigningKey::hmac(&unhex(&secret)?));
 
-    let signer = Signer::new(key_id.parse()?, SigningKey::hmac(&unhex(secret)?));
-    let mch_id = MchId::parse(merchant.as_bytes()).map_err(|_| "not a merchant id")?;
+    // List every site of a cluster.
+    let site = Site { address: address.parse()?, server_name: "site-1.site.payswitch".into() };
+    let read = |name: &str, extension: &str| std::fs::read(format!("{certs}/{name}.{extension}"));
+    let (cert, key) = (read(gateway, "pem")?, read(gateway, "key")?);
+    let config = ClientConfig::new(vec![site], read("ca", "pem")?, cert, key);
+    let client = Client::connect(ClientConfig { connect_timeout: TIMEOUT, ..config }).await?;
+
+    let mch_id = MchId::parse(merchant.as_bytes()).map_err(|_| "not a merchant ID")?;
     // Store the order ID before the first send: it is the idempotency key.
-    let out_trade_no = OutTradeNo::parse(order_id.as_bytes()).map_err(|_| "not an order number")?;
+    let out_trade_no = OutTradeNo::parse(order_id.as_bytes()).map_err(|_| "not an order ID")?;
     let pay = Pay {
         mch_id,
         out_trade_no,
@@ -55,11 +53,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
         auth: Auth::NONE, // filled by the signer
         second: Auth::NONE,
     };
-    match client.pay_with_parts(&pay, &signer, TIMEOUT).await {
+    match client.pay(&pay, &signer, TIMEOUT).await {
         Ok(response) => {
-            println!("pay: {} {}", response.reply.code.name(), response.reply.state.name());
-            if let Some(FieldAtFault(name)) = FieldAtFault::of(response.parts()) {
-                println!("refused for its field {name}");
+            println!("pay: {} {}", response.code.name(), response.state.name());
+            if let Some(detail) = response.detail() {
+                println!("detail: {detail}");
+            }
+            if let Some(name) = response.field_at_fault() {
+                println!("field at fault: {name}");
+            }
+            if let Some(offer) = response.offer() {
+                println!("the payer needs the offer, a {}", offer.kind.name());
             }
         }
         // Never retry under a new order ID: query, or send the same content again.

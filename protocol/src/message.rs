@@ -42,7 +42,6 @@ pub use parts::{
     RefundOrigin, RetryAdvice, Watch,
 };
 pub use rejection::{Detail, RouteWallets, Unavailable};
-pub use request::TimeDigits;
 pub use service_account::{DomainToken, OAuthCode, Openid, PageApp, PageApps};
 pub use share::{Payout, Receiver, Share};
 pub use stalled::Stalled;

@@ -28,12 +28,6 @@ impl HmacKey {
         self.0.sign(message)
     }
 
-    /// The tags of two messages.
-    #[deprecated = "use `sign` twice"]
-    pub fn sign_two(keys: [&Self; 2], messages: [&mut Vec<u8>; 2]) -> [[u8; 32]; 2] {
-        [0, 1].map(|at| keys[at].sign(messages[at]))
-    }
-
     /// Whether `tag` is the tag of `message`; constant time.
     pub fn verify(&self, message: &[u8], tag: &[u8]) -> bool {
         hashing::tags_match(&self.sign(message), tag)
@@ -144,16 +138,6 @@ mod tests {
             assert!(!key.verify(&message, &wrong));
             assert!(!key.verify(&message, &wrong[..31]));
         }
-    }
-
-    #[test]
-    #[expect(deprecated)]
-    fn two_tags_at_once_are_those_of_each_alone() {
-        let keys = [HmacKey::new(b"one"), HmacKey::new(&[7; 131])];
-        let mut messages = [b"a message".to_vec(), vec![9; 300]];
-        let alone = [0, 1].map(|at| keys[at].sign(&messages[at]));
-        let [one, two] = &mut messages;
-        assert_eq!(HmacKey::sign_two([&keys[0], &keys[1]], [one, two]), alone);
     }
 
     #[test]

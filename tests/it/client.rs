@@ -6,7 +6,7 @@ use protocol::client::{Client, ClientConfig, ClientError, Signer, Site, Subscrip
 use protocol::code::{Code, OrderState, RefundState};
 use protocol::id::{OutRefundNo, TransactionId};
 use protocol::message::{
-    Auth, Authorised, Capture, Event, OrderRef, OrderReply, OrderRequest, Pay, QueryRefund, Refund,
+    Auth, Capture, Event, OrderRef, OrderReply, OrderRequest, Pay, QueryRefund, Refund,
 };
 use protocol::money::{Amount, Currency};
 use tests::Deployment;
@@ -38,7 +38,7 @@ fn order(merchant: &Merchant, order: OrderRef) -> OrderRequest<'static> {
 }
 
 async fn paid(client: &Client, signer: &Signer, pay: &Pay<'_>) -> OrderReply {
-    client.pay(pay, signer, WITHIN).await.unwrap()
+    client.pay(pay, signer, WITHIN).await.unwrap().reply
 }
 
 #[test]
@@ -100,10 +100,10 @@ fn the_client_does_everything_and_goes_on_after_kill_9() {
 /// cannot be, and is delivered again.
 async fn next_event(events: &mut Subscription, id: TransactionId) -> Event {
     loop {
-        let event = tokio::time::timeout(WITHIN, events.next()).await.unwrap().unwrap();
-        let is_acked = events.acknowledge(event.event_id).await.is_ok();
+        let (event, receipt) = tokio::time::timeout(WITHIN, events.next()).await.unwrap().unwrap();
+        let is_acked = events.acknowledge(receipt).await.is_ok();
         if is_acked && event.transaction_id == id {
-            return event;
+            return event.reply;
         }
     }
 }
@@ -160,7 +160,7 @@ fn an_authorisation_is_captured_after_kill_9_and_its_signature_cannot_pay() {
                 break response;
             }
         };
-        assert_eq!(Authorised::of(response.parts()), Some(Authorised(500)), "{response:?}");
+        assert_eq!(response.authorised(), Some(500), "{response:?}");
     });
     drop(switch);
     let _switch = deployment.serve();

@@ -49,7 +49,7 @@ pub(crate) fn same_pay(merchant: &Merchant, order_id: &str) -> Pay<'static> {
 
 pub(crate) async fn paid(client: &Client, merchant: &Merchant, order_id: &str) -> OrderReply {
     let reply =
-        client.pay(&same_pay(merchant, order_id), &merchant.signer(), WITHIN).await.unwrap();
+        client.pay(&same_pay(merchant, order_id), &merchant.signer(), WITHIN).await.unwrap().reply;
     assert_eq!((reply.code, reply.state), (Code::Ok, OrderState::Paid), "{order_id}");
     reply
 }
@@ -58,7 +58,7 @@ pub(crate) async fn queried(client: &Client, merchant: &Merchant, order_id: &str
     let order = by_id(order_id);
     let request =
         OrderRequest { mch_id: merchant.id, order, refresh: false, wait_ms: 0, auth: Auth::NONE };
-    client.query(&request, &merchant.signer(), WITHIN).await.unwrap()
+    client.query(&request, &merchant.signer(), WITHIN).await.unwrap().reply
 }
 
 /// The first merchant of each shard.

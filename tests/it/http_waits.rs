@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use protocol::code::{Code, OrderState};
-use protocol::message::{Auth, Existing, OrderRequest};
+use protocol::message::{Auth, OrderRequest};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use tests::cluster::Cluster;
@@ -197,13 +197,13 @@ fn long_polls_follow_the_leader_and_conflicts_are_forwarded() {
     for site in cluster.sites() {
         let conflict = async || {
             let client = connect_to(&cluster, |it| it == site).await;
-            client.pay_with_parts(&pay(&m, "kill", 6), &signer, Duration::from_secs(30)).await
+            client.pay(&pay(&m, "kill", 6), &signer, Duration::from_secs(30)).await
         };
         // The outcome is unknown if the shard moves meanwhile.
         wait_until("a conflict", || {
             let response = run(conflict()).ok().filter(|it| !it.reply.code.retryable());
             let Some(response) = response else { return false };
-            let existing = Existing::of(response.parts()).unwrap().reply;
+            let existing = response.existing().unwrap();
             assert_eq!((existing.state, existing.amount), (OrderState::Closed, 5));
             true
         });

@@ -2,12 +2,12 @@
 
 use super::call::call;
 use super::{Client, ClientError, Signer, WithParts, options, order_key, order_reply};
-use crate::message::{Capture, OrderReply, OrderRequest, Pay, kind};
+use crate::message::{Capture, OrderReply, Pay, kind};
 use std::time::Duration;
 
 impl Client {
-    /// Reserves the amount until `time_expire_ms`. On success the reply is `WAIT_PAYER` with the
-    /// part [`Authorised`](crate::message::Authorised). [`close`](Self::close) voids it.
+    /// Reserves the amount until `time_expire_ms`. On success the reply is `WAIT_PAYER` with an
+    /// [`authorised`](WithParts::authorised) amount. [`close`](Self::close) voids it.
     ///
     /// # Errors
     /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
@@ -38,31 +38,5 @@ impl Client {
             signer.frame((kind::CAPTURE, id), out, |out| capture.encode(out));
         });
         order_reply(sent.await?)
-    }
-
-    /// As [`close`](Self::close), with the parts. After a rejection they show an authorisation.
-    ///
-    /// # Errors
-    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
-    pub async fn close_with_parts(
-        &self,
-        request: &OrderRequest<'_>,
-        signer: &Signer,
-        within: Duration,
-    ) -> Result<WithParts<OrderReply>, ClientError> {
-        self.order(kind::CLOSE, request, signer, within).await
-    }
-
-    /// As [`reverse`](Self::reverse), with the parts. After a rejection they show an authorisation.
-    ///
-    /// # Errors
-    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
-    pub async fn reverse_with_parts(
-        &self,
-        request: &OrderRequest<'_>,
-        signer: &Signer,
-        within: Duration,
-    ) -> Result<WithParts<OrderReply>, ClientError> {
-        self.order(kind::REVERSE, request, signer, within).await
     }
 }

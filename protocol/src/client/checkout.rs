@@ -53,12 +53,12 @@ impl Client {
         &self,
         token: &DomainToken,
         within: Duration,
-    ) -> Result<OrderReply, ClientError> {
+    ) -> Result<WithParts<OrderReply>, ClientError> {
         let sent = call(self, options(kind::DOMAIN_TOKEN, None, 0, within)?, |id, out| {
             let start = frame::begin(out, kind::DOMAIN_TOKEN, id);
             token.encode(out);
             frame::end(out, start);
         });
-        order_reply(sent.await?).map(|response| response.reply)
+        order_reply(sent.await?)
     }
 }

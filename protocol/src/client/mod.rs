@@ -15,7 +15,10 @@
 //!     ClientConfig::new(vec![site], pem("ca.pem")?, pem("gw-1.pem")?, pem("gw-1.key")?);
 //! let client = Client::connect(config).await?;
 //! match client.pay(&pay, &signer, Duration::from_secs(10)).await {
-//!     Ok(reply) => println!("{} {}", reply.code.name(), reply.state.name()),
+//!     Ok(reply) => match reply.offer() {
+//!         Some(offer) => println!("show the payer a {}", offer.kind.name()),
+//!         None => println!("{} {}", reply.code.name(), reply.state.name()),
+//!     },
 //!     // Keep the order ID: query it, or send the same request again.
 //!     Err(error) if error.may_have_acted() => println!("unknown: {error}"),
 //!     Err(error) => println!("not paid: {error}"),
@@ -50,6 +53,7 @@ mod config;
 mod connection;
 mod error;
 mod forced_out;
+mod long_poll;
 mod pending;
 mod reply;
 mod share;
@@ -57,7 +61,6 @@ mod signer;
 mod sites;
 mod subscription;
 mod tls;
-mod watch;
 
 pub use config::{ClientConfig, Site};
 pub use error::{ClientError, ConnectError, LinkError};
@@ -71,8 +74,8 @@ use crate::code::Code;
 use crate::frame::{self, BODY_MAX};
 use crate::id::MchId;
 use crate::message::{
-    DecodeError, OrderRef, OrderReply, OrderRequest, Pay, Ping, Pong, QueryRefund, Refund,
-    RefundReply, Stalled, WebhookMerchants, kind,
+    DecodeError, LongPoll, OrderRef, OrderReply, OrderRequest, Pay, Ping, Pong, QueryRefund,
+    Refund, RefundReply, Stalled, WebhookMerchants, kind,
 };
 use call::{CallOptions, call};
 use reply::Reply;
@@ -211,21 +214,6 @@ impl Client {
         pay: &Pay<'_>,
         signer: &Signer,
         within: Duration,
-    ) -> Result<OrderReply, ClientError> {
-        self.pay_with_parts(pay, signer, within).await.map(|it| it.reply)
-    }
-
-    /// As [`pay`](Self::pay), but also returns the parts after the reply's fields: the
-    /// [`Offer`](crate::message::Offer) for the payer, or the field for which the switch rejected
-    /// the request.
-    ///
-    /// # Errors
-    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
-    pub async fn pay_with_parts(
-        &self,
-        pay: &Pay<'_>,
-        signer: &Signer,
-        within: Duration,
     ) -> Result<WithParts<OrderReply>, ClientError> {
         self.send_pay(kind::PAY, pay, signer, within).await
     }
@@ -257,21 +245,8 @@ impl Client {
         request: &OrderRequest<'_>,
         signer: &Signer,
         within: Duration,
-    ) -> Result<OrderReply, ClientError> {
-        self.query_with_parts(request, signer, within).await.map(|it| it.reply)
-    }
-
-    /// As [`query`](Self::query), but also returns the parts after the reply's fields.
-    ///
-    /// # Errors
-    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
-    pub async fn query_with_parts(
-        &self,
-        request: &OrderRequest<'_>,
-        signer: &Signer,
-        within: Duration,
     ) -> Result<WithParts<OrderReply>, ClientError> {
-        self.order(kind::QUERY, request, signer, within).await
+        self.order(kind::QUERY, request, None, signer, within).await
     }
 
     /// Cancels a payment that is not paid.
@@ -283,8 +258,8 @@ impl Client {
         request: &OrderRequest<'_>,
         signer: &Signer,
         within: Duration,
-    ) -> Result<OrderReply, ClientError> {
-        self.order(kind::CLOSE, request, signer, within).await.map(|it| it.reply)
+    ) -> Result<WithParts<OrderReply>, ClientError> {
+        self.order(kind::CLOSE, request, None, signer, within).await
     }
 
     /// Cancels a payment, or undoes it when it was just paid.
@@ -296,14 +271,15 @@ impl Client {
         request: &OrderRequest<'_>,
         signer: &Signer,
         within: Duration,
-    ) -> Result<OrderReply, ClientError> {
-        self.order(kind::REVERSE, request, signer, within).await.map(|it| it.reply)
+    ) -> Result<WithParts<OrderReply>, ClientError> {
+        self.order(kind::REVERSE, request, None, signer, within).await
     }
 
     async fn order(
         &self,
         kind: u8,
         request: &OrderRequest<'_>,
+        poll: Option<LongPoll>,
         signer: &Signer,
         within: Duration,
     ) -> Result<WithParts<OrderReply>, ClientError> {
@@ -312,10 +288,18 @@ impl Client {
         let request = OrderRequest { auth: signed.auth(), ..*request };
         let key = order_key(&request.mch_id, &request.order);
         let options = options(kind, Some(&request.mch_id), key, within)?;
-        let needs_provider = kind != kind::QUERY;
-        let options = if needs_provider { options.waiting(request.wait_ms) } else { options };
+        let options = match poll {
+            Some(poll) => options.waiting(poll.hold_ms),
+            None if kind == kind::QUERY => options,
+            None => options.waiting(request.wait_ms),
+        };
         let sent = call(self, options, |id, out| {
-            signer.frame((kind, id), out, |out| request.encode(out));
+            signer.frame((kind, id), out, |out| {
+                request.encode(out);
+                if let Some(poll) = poll {
+                    poll.encode(out);
+                }
+            });
         });
         order_reply(sent.await?)
     }
@@ -325,19 +309,6 @@ impl Client {
     /// # Errors
     /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn refund(
-        &self,
-        refund: &Refund<'_>,
-        signer: &Signer,
-        within: Duration,
-    ) -> Result<RefundReply, ClientError> {
-        self.refund_with_parts(refund, signer, within).await.map(|it| it.reply)
-    }
-
-    /// As [`refund`](Self::refund), with the response's parts, which report a low balance.
-    ///
-    /// # Errors
-    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
-    pub async fn refund_with_parts(
         &self,
         refund: &Refund<'_>,
         signer: &Signer,
@@ -353,7 +324,7 @@ impl Client {
         let sent = call(self, options.waiting(refund.wait_ms), |id, out| {
             signer.frame((kind::REFUND, id), out, |out| refund.encode(out));
         });
-        refund_with_parts(sent.await?)
+        refund_reply(sent.await?)
     }
 
     /// Queries the state of a refund.
@@ -365,28 +336,36 @@ impl Client {
         query: &QueryRefund<'_>,
         signer: &Signer,
         within: Duration,
-    ) -> Result<RefundReply, ClientError> {
-        self.query_refund_with_parts(query, signer, within).await.map(|it| it.reply)
+    ) -> Result<WithParts<RefundReply>, ClientError> {
+        self.query_follow_up(kind::QUERY_REFUND, query, None, signer, within).await
     }
 
-    /// As [`query_refund`](Self::query_refund), with the response's parts.
-    ///
-    /// # Errors
-    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
-    pub async fn query_refund_with_parts(
+    /// Queries a refund or a share.
+    async fn query_follow_up(
         &self,
+        kind: u8,
         query: &QueryRefund<'_>,
+        poll: Option<LongPoll>,
         signer: &Signer,
         within: Duration,
     ) -> Result<WithParts<RefundReply>, ClientError> {
-        let signed = signer.sign(|auth, out| QueryRefund { auth, ..*query }.canonical(out));
+        let signed = signer.sign(|auth, out| match kind {
+            kind::QUERY_SHARE => QueryRefund { auth, ..*query }.canonical_for_share(out),
+            _ => QueryRefund { auth, ..*query }.canonical(out),
+        });
         let query = QueryRefund { auth: signed.auth(), ..*query };
         let key = order_key(&query.mch_id, &query.order);
-        let options = options(kind::QUERY_REFUND, Some(&query.mch_id), key, within)?;
+        let options = options(kind, Some(&query.mch_id), key, within)?;
+        let options = if let Some(poll) = poll { options.waiting(poll.hold_ms) } else { options };
         let sent = call(self, options, |id, out| {
-            signer.frame((kind::QUERY_REFUND, id), out, |out| query.encode(out));
+            signer.frame((kind, id), out, |out| {
+                query.encode(out);
+                if let Some(poll) = poll {
+                    poll.encode(out);
+                }
+            });
         });
-        refund_with_parts(sent.await?)
+        refund_reply(sent.await?)
     }
 
     /// Pings any connected site.
@@ -433,13 +412,9 @@ impl Client {
 
     /// Subscribes to the events of merchants with a stored webhook, without waiting for a site.
     /// Each carries its [`Endpoint`](crate::message::Endpoint). The gateway needs `front = true`.
-    pub fn subscribe_webhooks(&self) -> Subscription {
-        Subscription::start(&self.0.shared, kind::SUBSCRIBE_WEBHOOKS, &[])
-    }
-
-    /// As [`Self::subscribe_webhooks`]. Each stream also announces the merchants of this gateway's
-    /// own webhooks, even if the site rejects the subscription.
-    pub fn subscribe_webhooks_announcing(&self, own: &WebhookMerchants) -> Subscription {
+    /// Each stream also announces `own`, the merchants of this gateway's own webhooks, even if the
+    /// site rejects the subscription.
+    pub fn subscribe_webhooks(&self, own: &WebhookMerchants) -> Subscription {
         let mut pings = Vec::new();
         own.encode_pings(&mut pings);
         Subscription::start(&self.0.shared, kind::SUBSCRIBE_WEBHOOKS, &pings)
@@ -488,11 +463,7 @@ fn order_reply(reply: Reply) -> Result<WithParts<OrderReply>, ClientError> {
     }
 }
 
-fn refund_reply(reply: Reply) -> Result<RefundReply, ClientError> {
-    refund_with_parts(reply).map(|it| it.reply)
-}
-
-fn refund_with_parts(reply: Reply) -> Result<WithParts<RefundReply>, ClientError> {
+fn refund_reply(reply: Reply) -> Result<WithParts<RefundReply>, ClientError> {
     match reply {
         Reply::Refund(reply) => Ok(reply),
         other => Err(rejected(other.code())),

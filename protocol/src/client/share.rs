@@ -1,10 +1,8 @@
 //! Profit sharing.
 
 use super::call::call;
-use super::{
-    Client, ClientError, Signer, WithParts, options, order_key, refund_reply, refund_with_parts,
-};
-use crate::message::{QueryRefund, RefundReply, Share, Watch, kind};
+use super::{Client, ClientError, Signer, WithParts, options, order_key, refund_reply};
+use crate::message::{QueryRefund, RefundReply, Share, kind};
 use std::time::Duration;
 
 impl Client {
@@ -13,19 +11,6 @@ impl Client {
     /// # Errors
     /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn share(
-        &self,
-        share: &Share<'_>,
-        signer: &Signer,
-        within: Duration,
-    ) -> Result<RefundReply, ClientError> {
-        self.share_with_parts(share, signer, within).await.map(|it| it.reply)
-    }
-
-    /// As [`share`](Self::share), with the response's parts, which name the field at fault.
-    ///
-    /// # Errors
-    /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
-    pub async fn share_with_parts(
         &self,
         share: &Share<'_>,
         signer: &Signer,
@@ -41,35 +26,19 @@ impl Client {
         let sent = call(self, options.waiting(share.wait_ms), |id, out| {
             signer.frame((kind::SHARE, id), out, |out| share.encode(out));
         });
-        refund_with_parts(sent.await?)
+        refund_reply(sent.await?)
     }
 
-    /// Queries the share or finish that `out_refund_no` names. With `watch`, the site holds the
-    /// query as in [`watch_refund`](Self::watch_refund).
+    /// Queries the share or finish that `out_refund_no` names.
     ///
     /// # Errors
     /// [`ClientError`]; a rejection by the switch is an `Ok` with its code.
     pub async fn query_share(
         &self,
         query: &QueryRefund<'_>,
-        watch: Option<Watch>,
         signer: &Signer,
         within: Duration,
-    ) -> Result<RefundReply, ClientError> {
-        let signed =
-            signer.sign(|auth, out| QueryRefund { auth, ..*query }.canonical_for_share(out));
-        let query = QueryRefund { auth: signed.auth(), ..*query };
-        let key = order_key(&query.mch_id, &query.order);
-        let options = options(kind::QUERY_SHARE, Some(&query.mch_id), key, within)?;
-        let options = if watch.is_some() { options.waiting(0) } else { options };
-        let sent = call(self, options, |id, out| {
-            signer.frame((kind::QUERY_SHARE, id), out, |out| {
-                query.encode(out);
-                if watch.is_some() {
-                    Watch.encode(out);
-                }
-            });
-        });
-        refund_reply(sent.await?)
+    ) -> Result<WithParts<RefundReply>, ClientError> {
+        self.query_follow_up(kind::QUERY_SHARE, query, None, signer, within).await
     }
 }

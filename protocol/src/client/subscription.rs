@@ -8,7 +8,7 @@ use crate::code::Code;
 use crate::frame::{self, BODY_MAX, HEADER_LEN, Header};
 use crate::message::{Ack, DeliveryAttempt, DeliveryCause, ErrorFrame, Event, kind};
 use bytes::{Buf, BytesMut};
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -17,9 +17,6 @@ use tokio::time::{sleep, timeout};
 
 /// Shortest and longest pause between attempts to subscribe again.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// The maximum number of unacknowledged events. Beyond it, the oldest can no longer be
-/// acknowledged, and is redelivered.
-const UNACKNOWLEDGED_MAX: usize = 1 << 15;
 /// Events read ahead for each site, so that a burst costs one task switch. The rest wait in their
 /// streams.
 const BUFFERED: usize = 256;
@@ -34,7 +31,6 @@ pub struct Subscription {
     early: VecDeque<SiteMessage>,
     /// Where acknowledgements go, by site in the order of the settings.
     acks: Vec<Option<AckSender>>,
-    unacked: Unacknowledged,
     /// The sites' tasks, which are aborted when the subscription is dropped.
     _readers: JoinSet<()>,
 }
@@ -74,7 +70,6 @@ impl Subscription {
             messages,
             early: VecDeque::new(),
             acks: (0..sites).map(|_| None).collect(),
-            unacked: Unacknowledged::default(),
             _readers: readers,
         }
     }
@@ -90,33 +85,14 @@ impl Subscription {
         }
     }
 
-    /// The next event of any site; waits for connections when there are none.
-    /// Cancel-safe.
+    /// The next event of any site, and the receipt that acknowledges it. Waits for connections
+    /// when there are none. Cancel-safe.
     ///
     /// # Errors
     /// [`ClientError::Refused`]: a site does not let this gateway subscribe. The client keeps
     /// listening to the other sites and retries that one. [`ClientError::ShutDown`]: the client is
     /// gone.
-    pub async fn next(&mut self) -> Result<Event, ClientError> {
-        let (event, receipt) = self.next_with_receipt().await?;
-        self.unacked.insert(event.event_id, receipt.site);
-        Ok(event)
-    }
-
-    /// As [`Self::next`], for callers that hold more than 32,768 events at a time: the subscription
-    /// remembers no more than that by id. Cancel-safe.
-    ///
-    /// # Errors
-    /// As [`Self::next`].
-    pub async fn next_with_receipt(&mut self) -> Result<(Event, Receipt), ClientError> {
-        self.next_with_parts().await.map(|(event, receipt)| (event.reply, receipt))
-    }
-
-    /// As [`Self::next_with_receipt`], with the event's parts. Cancel-safe.
-    ///
-    /// # Errors
-    /// As [`Self::next`].
-    pub async fn next_with_parts(&mut self) -> Result<(WithParts<Event>, Receipt), ClientError> {
+    pub async fn next(&mut self) -> Result<(WithParts<Event>, Receipt), ClientError> {
         loop {
             let message = match self.early.pop_front() {
                 Some(message) => message,
@@ -134,53 +110,18 @@ impl Subscription {
         }
     }
 
-    /// Acknowledges a durably stored event to the site that last sent it. Cancel-safe.
+    /// Acknowledges a durably stored event to the site that sent it. The event may still come
+    /// again. Cancel-safe.
     ///
     /// # Errors
     /// [`ClientError::ConnectionLost`]: the event will come again.
-    pub async fn acknowledge(&mut self, event_id: u64) -> Result<(), ClientError> {
-        let site = self.unacked.site_of(event_id).ok_or(ClientError::ConnectionLost)?;
-        self.acknowledge_receipt(Receipt { event_id, site }).await?;
-        self.unacked.remove(event_id);
-        Ok(())
-    }
-
-    /// Acknowledges an event of [`Self::next_with_receipt`]. Cancel-safe.
-    ///
-    /// # Errors
-    /// [`ClientError::ConnectionLost`]: the event will come again.
-    pub async fn acknowledge_receipt(&mut self, receipt: Receipt) -> Result<(), ClientError> {
+    pub async fn acknowledge(&mut self, receipt: Receipt) -> Result<(), ClientError> {
         let acks = self.stream(receipt).ok_or(ClientError::ConnectionLost)?;
         acks.acknowledge(receipt.event_id).await.ok_or(ClientError::ConnectionLost)
     }
 
-    /// Reports a request to a stored webhook. Call it before the acknowledgement. Cancel-safe.
-    ///
-    /// # Errors
-    /// [`ClientError::ConnectionLost`]: the report is lost.
-    pub async fn report(
-        &mut self,
-        receipt: Receipt,
-        attempt: &DeliveryAttempt,
-    ) -> Result<(), ClientError> {
-        self.report_with_cause(receipt, attempt, None).await
-    }
-
-    /// As [`Self::report`], with the cause of a failure. Cancel-safe.
-    ///
-    /// # Errors
-    /// As [`Self::report`].
-    pub async fn report_with_cause(
-        &mut self,
-        receipt: Receipt,
-        attempt: &DeliveryAttempt,
-        cause: Option<DeliveryCause>,
-    ) -> Result<(), ClientError> {
-        self.buffer_report(receipt, attempt, cause);
-        self.flush(receipt).await
-    }
-
-    /// Adds a report to the next [`Self::flush`]. One write for many events is much cheaper.
+    /// Adds the report of a request to a stored webhook to the next [`Self::flush`]. Call it before
+    /// the acknowledgement.
     pub fn buffer_report(
         &mut self,
         receipt: Receipt,
@@ -189,12 +130,12 @@ impl Subscription {
     ) {
         if let Some(acks) = self.stream(receipt) {
             let start = frame::begin(&mut acks.unsent, kind::PING, acks.correlation);
-            attempt.encode_ping_with_cause(cause, &mut acks.unsent);
+            attempt.encode_ping(cause, &mut acks.unsent);
             frame::end(&mut acks.unsent, start);
         }
     }
 
-    /// Adds an acknowledgement to the next [`Self::flush`].
+    /// Adds an acknowledgement to the next [`Self::flush`]. One write for many is much cheaper.
     pub fn buffer_acknowledgement(&mut self, receipt: Receipt) {
         if let Some(acks) = self.stream(receipt) {
             let ack = Ack { event_id: receipt.event_id };
@@ -224,56 +165,11 @@ impl Subscription {
         self.messages.recv().await.ok_or(ClientError::ShutDown)
     }
 
-    /// Replaces a site's stream. Events from the old one cannot be acknowledged on the new one.
+    /// Replaces a site's stream. The site sends the old one's unacknowledged events again.
     fn set_stream(&mut self, site: usize, acks: Option<AckSender>) {
-        self.unacked.forget_site(site);
         if let Some(slot) = self.acks.get_mut(site) {
             *slot = acks;
         }
-    }
-}
-
-/// The source site of each unacknowledged event.
-#[derive(Default)]
-struct Unacknowledged {
-    /// The site and the arrival sequence number, by event ID.
-    sites: HashMap<u64, (usize, u64)>,
-    /// Event IDs in order of arrival, including some that have been acknowledged since.
-    order: VecDeque<(u64, u64)>,
-    arrivals: u64,
-}
-
-impl Unacknowledged {
-    fn insert(&mut self, event_id: u64, site: usize) {
-        self.arrivals += 1;
-        self.sites.insert(event_id, (site, self.arrivals));
-        self.order.push_back((event_id, self.arrivals));
-        if self.order.len() > 2 * UNACKNOWLEDGED_MAX {
-            let sites = &self.sites;
-            let is_last = |&(event_id, arrival): &(u64, u64)| {
-                sites.get(&event_id).is_some_and(|(_, last)| *last == arrival)
-            };
-            self.order.retain(is_last);
-        }
-        while self.sites.len() > UNACKNOWLEDGED_MAX
-            && let Some((oldest, arrival)) = self.order.pop_front()
-        {
-            if self.sites.get(&oldest).is_some_and(|(_, last)| *last == arrival) {
-                self.sites.remove(&oldest);
-            }
-        }
-    }
-
-    fn site_of(&self, event_id: u64) -> Option<usize> {
-        self.sites.get(&event_id).map(|(site, _)| *site)
-    }
-
-    fn remove(&mut self, event_id: u64) {
-        self.sites.remove(&event_id);
-    }
-
-    fn forget_site(&mut self, site: usize) {
-        self.sites.retain(|_, (from, _)| *from != site);
     }
 }
 
@@ -434,45 +330,5 @@ impl Events {
             let chunk = self.recv.read_chunk(BODY_MAX, true).await.ok()??;
             self.partial.extend_from_slice(&chunk.bytes);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn event_sources_are_remembered_within_bounds() {
-        let mut unacked = Unacknowledged::default();
-        unacked.insert(7, 0);
-        unacked.insert(8, 1);
-        unacked.insert(7, 1);
-        assert_eq!(
-            (unacked.site_of(7), unacked.site_of(8), unacked.site_of(9)),
-            (Some(1), Some(1), None)
-        );
-        unacked.insert(9, 2);
-        unacked.forget_site(1);
-        assert_eq!((unacked.site_of(7), unacked.site_of(9)), (None, Some(2)));
-        // Acknowledged events leave nothing behind.
-        for event_id in 100..100 + 4 * UNACKNOWLEDGED_MAX as u64 {
-            unacked.insert(event_id, 0);
-            unacked.remove(event_id);
-        }
-        assert_eq!((unacked.sites.len(), unacked.site_of(9)), (1, Some(2)));
-        assert!(unacked.order.len() <= 2 * UNACKNOWLEDGED_MAX);
-        // Redelivered events do not grow the queue either.
-        for _ in 0..4 * UNACKNOWLEDGED_MAX {
-            unacked.insert(9, 2);
-        }
-        assert!(unacked.order.len() <= 2 * UNACKNOWLEDGED_MAX);
-        // Beyond the limit, the oldest unacknowledged events are forgotten.
-        let last = 1 << 40;
-        for event_id in last - 4 * UNACKNOWLEDGED_MAX as u64..=last {
-            unacked.insert(event_id, 0);
-        }
-        assert_eq!((unacked.site_of(9), unacked.site_of(last)), (None, Some(0)));
-        assert_eq!(unacked.sites.len(), UNACKNOWLEDGED_MAX);
-        assert!(unacked.order.len() <= 2 * UNACKNOWLEDGED_MAX);
     }
 }

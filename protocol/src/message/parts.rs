@@ -1,6 +1,5 @@
 //! Optional parts after the last field of a message. Each is a u8 kind, a u16 length and
-//! that many bytes, in any order. They carry data that the released structs have no field for. A
-//! reader skips unknown kinds.
+//! that many bytes, in any order. A reader skips unknown kinds.
 //!
 //! A truncated or malformed part ends the list. Trailing bytes never invalidate the body.
 

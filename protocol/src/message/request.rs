@@ -70,10 +70,6 @@ impl OrderRef {
     }
 }
 
-/// The empty argument of [`Pay::canonical_after`].
-#[derive(Clone, Copy, Default)]
-pub struct TimeDigits(());
-
 /// Reads a text that appears unescaped in the canonical form.
 fn signable_text<'a>(
     reader: &mut Reader<'a>,
@@ -151,12 +147,6 @@ impl<'a> Pay<'a> {
         let start = frame::begin(out, kind::PAY, correlation);
         self.encode(out);
         frame::end(out, start);
-    }
-
-    /// The same as [`Self::canonical`].
-    #[deprecated = "use `canonical`"]
-    pub fn canonical_after(&self, _: &mut TimeDigits, out: &mut Vec<u8>) {
-        self.canonical(out);
     }
 
     /// Appends the canonical form that `auth` signs; `second` signs the same.

@@ -161,13 +161,8 @@ impl DeliveryAttempt {
         })
     }
 
-    /// Appends the body of a ping that carries it.
-    pub fn encode_ping(&self, out: &mut Vec<u8>) {
-        self.encode_ping_with_cause(None, out);
-    }
-
-    /// As [`Self::encode_ping`], followed by the cause.
-    pub fn encode_ping_with_cause(&self, cause: Option<DeliveryCause>, out: &mut Vec<u8>) {
+    /// Appends the body of a ping that carries it, with the cause of a failure.
+    pub fn encode_ping(&self, cause: Option<DeliveryCause>, out: &mut Vec<u8>) {
         Ping { token: 0 }.encode(out);
         put_part(out, part::DELIVERY, |out| {
             out.extend_from_slice(&self.event_id.to_le_bytes());
@@ -202,13 +197,13 @@ mod tests {
         let attempt =
             DeliveryAttempt { event_id: 1, at_ms: 2, duration_ms: 3, status: 500, result };
         let mut body = Vec::new();
-        attempt.encode_ping(&mut body);
+        attempt.encode_ping(None, &mut body);
         assert_eq!(DeliveryAttempt::of_ping(&body), Some(attempt));
         assert!((0..body.len()).all(|length| DeliveryAttempt::of_ping(&body[..length]).is_none()));
         assert_eq!(DeliveryCause::of_ping(&body), None);
 
         let (mut body, cause) = (Vec::new(), Some(DeliveryCause::CertificateExpired));
-        attempt.encode_ping_with_cause(cause, &mut body);
+        attempt.encode_ping(cause, &mut body);
         assert_eq!(DeliveryAttempt::of_ping(&body), Some(attempt));
         assert_eq!(DeliveryCause::of_ping(&body), cause);
     }

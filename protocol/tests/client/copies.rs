@@ -1,6 +1,7 @@
 //! When a request that waits for a provider is also sent to another site.
 
 use super::*;
+use protocol::message::LongPoll;
 use tokio::time::{sleep, timeout};
 
 /// A wait that outlasts every test.
@@ -52,7 +53,7 @@ async fn a_slow_provider_causes_no_copies() {
         client.pay(&pay, &signer, TIMEOUT),
         client.refund(&refund, &signer, TIMEOUT),
         client.close(&order, &signer, TIMEOUT),
-        client.watch(&order, &signer, TIMEOUT),
+        client.long_poll(&order, LongPoll { hold_ms: WAIT_MS, known_state: 0 }, &signer),
         provider,
     );
     assert!(paid.is_ok() && refunded.is_ok() && closed.is_ok() && queried.is_ok());

@@ -7,12 +7,10 @@ mod paths;
 mod site;
 
 use protocol::client::{Client, ClientConfig, ClientError, ConnectError, LinkError, Signer};
-use protocol::client::{Site, TlsError};
+use protocol::client::{Site, TlsError, WithParts};
 use protocol::code::{CloseCode, Code, Method, Scene};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, TransactionId};
-use protocol::message::{
-    Auth, FieldAtFault, OrderRef, OrderReply, OrderRequest, Pay, QueryRefund, Refund, Tags,
-};
+use protocol::message::{Auth, OrderRef, OrderReply, OrderRequest, Pay, QueryRefund, Refund, Tags};
 use protocol::money::{Amount, Currency};
 use protocol::sign::{MerchantKey, SigningKey};
 use site::{Act, Ca, Cluster, Script, always, event, paid, refunded, until};
@@ -71,7 +69,7 @@ fn signer() -> Signer {
 }
 
 /// The outcome of one pay at a single site.
-async fn pay_at(script: Script) -> (Result<protocol::message::OrderReply, ClientError>, Cluster) {
+async fn pay_at(script: Script) -> (Result<WithParts<OrderReply>, ClientError>, Cluster) {
     let cluster = Cluster::start(vec![script]);
     let client = cluster.client().await;
     (client.pay(&pay(), &signer(), TIMEOUT).await, cluster)
@@ -110,11 +108,9 @@ async fn every_request_gets_a_response() {
 async fn a_field_at_fault_is_shown() {
     let cluster = Cluster::start(vec![always(Act::Reject(Code::InvalidField, 0))]);
     let client = cluster.client().await;
-    let response = client.pay_with_parts(&pay(), &signer(), TIMEOUT).await.unwrap();
-    assert_eq!(response.reply.code, Code::InvalidField);
-    let field = FieldAtFault::of(response.parts()).map(|field| field.0.to_string());
-    assert_eq!(field.as_deref(), Some("payer_token"));
-    assert_eq!(client.pay(&pay(), &signer(), TIMEOUT).await, Ok(response.reply));
+    let response = client.pay(&pay(), &signer(), TIMEOUT).await.unwrap();
+    assert_eq!(response.code, Code::InvalidField);
+    assert_eq!(response.field_at_fault().unwrap().as_str(), "payer_token");
 }
 
 #[tokio::test]
@@ -487,11 +483,11 @@ async fn the_sites_own_window_is_respected() {
     let send = |within| client.pay(&pay, &signer, within);
     let (first, second, third) = tokio::join!(send(SHORT), send(SHORT), send(TIMEOUT));
     let unknown = Err(ClientError::OutcomeUnknown { last: None });
-    assert_eq!((first, second, third), (unknown, unknown, Err(ClientError::Full)));
+    assert_eq!((first, second, third), (unknown.clone(), unknown, Err(ClientError::Full)));
 }
 
 /// Pays until the result is `wanted`, because a control frame takes time to arrive.
-async fn pay_until(client: &Client, wanted: Result<OrderReply, ClientError>) {
+async fn pay_until(client: &Client, wanted: Result<WithParts<OrderReply>, ClientError>) {
     let paying = async {
         while client.pay(&pay(), &signer(), TIMEOUT).await != wanted {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -541,15 +537,16 @@ async fn events_come_and_are_acknowledged_across_lost_connections() {
     let client = cluster.client().await;
     let mut subscription = client.subscribe(TIMEOUT).await.unwrap();
     for times in 1..4 {
-        assert_eq!(subscription.next().await, Ok(event()));
-        subscription.acknowledge(77).await.unwrap();
+        let (found, receipt) = subscription.next().await.unwrap();
+        assert_eq!(found, event());
+        subscription.acknowledge(receipt).await.unwrap();
         until(|| cluster.sites[0].acknowledged().len() == times).await;
         cluster.sites[0].cut();
     }
     assert_eq!(cluster.sites[0].acknowledged(), [77; 3]);
     drop(client);
     // Events already in transit may still arrive.
-    while let Ok(found) = subscription.next().await {
+    while let Ok((found, _)) = subscription.next().await {
         assert_eq!(found, event());
     }
     assert_eq!(subscription.next().await, Err(ClientError::ShutDown));
@@ -562,16 +559,16 @@ async fn events_come_from_every_site_and_are_acknowledged_there() {
     let cluster = Cluster::start(vec![always(Act::Done), always(Act::Done)]);
     let client = cluster.client().await;
     let mut subscription = client.subscribe(TIMEOUT).await.unwrap();
+    let mut receipts = Vec::new();
     for times in 1..4 {
-        let (first, second) = (subscription.next().await, subscription.next().await);
-        let mut ids = [first.unwrap().event_id, second.unwrap().event_id];
+        let mut events = [subscription.next().await.unwrap(), subscription.next().await.unwrap()];
         // Acknowledge in reverse order.
-        ids.reverse();
-        for event_id in ids {
-            subscription.acknowledge(event_id).await.unwrap();
+        for (_, receipt) in events.iter().rev() {
+            subscription.acknowledge(*receipt).await.unwrap();
         }
-        ids.sort_unstable();
-        assert_eq!(ids, [77, 78]);
+        events.sort_by_key(|(event, _)| event.event_id);
+        assert_eq!(events.each_ref().map(|(event, _)| event.event_id), [77, 78]);
+        receipts.push(events[0].1);
         let acked = |site: usize| cluster.sites[site].acknowledged();
         until(|| acked(0).len() == times && acked(1).len() == times).await;
         assert!(acked(0).iter().all(|id| *id == 77) && acked(1).iter().all(|id| *id == 78));
@@ -582,12 +579,14 @@ async fn events_come_from_every_site_and_are_acknowledged_there() {
     until(|| client.sites()[0].is_err()).await;
     let mut acked = 0;
     while acked < 3 {
-        if subscription.next().await.unwrap().event_id == 78 {
+        if subscription.next().await.unwrap().0.event_id == 78 {
             acked += 1;
             cluster.sites[1].cut();
         }
     }
-    assert_eq!(subscription.acknowledge(5).await, Err(ClientError::ConnectionLost));
+    for receipt in receipts {
+        assert_eq!(subscription.acknowledge(receipt).await, Err(ClientError::ConnectionLost));
+    }
 }
 
 async fn connect_error(config: ClientConfig) -> LinkError {

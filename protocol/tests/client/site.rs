@@ -1,6 +1,6 @@
 //! Mock sites: real QUIC over loopback, with scripted responses.
 
-use protocol::client::{Client, ClientConfig, Site, Transport};
+use protocol::client::{Client, ClientConfig, Site, Transport, WithParts};
 use protocol::code::{CloseCode, Code, OrderState, Reason, RefundState};
 use protocol::frame::{self, Header, Splitter};
 use protocol::id::{MchId, OutTradeNo, ShortText, TransactionId};
@@ -399,11 +399,11 @@ fn react(
     match (site.script)(count) {
         Act::Silent => {}
         Act::Drop => return false,
-        Act::Done => respond(header.kind, paid(site_id), correlation, out),
-        Act::Hold => respond(header.kind, paid(site_id), correlation, held),
+        Act::Done => respond(header.kind, *paid(site_id), correlation, out),
+        Act::Hold => respond(header.kind, *paid(site_id), correlation, held),
         Act::Twice => {
-            respond(header.kind, paid(site_id), correlation, out);
-            respond(header.kind, paid(site_id), correlation, out);
+            respond(header.kind, *paid(site_id), correlation, out);
+            respond(header.kind, *paid(site_id), correlation, out);
         }
         Act::Reject(code, leader_hint) => {
             let rejection = OrderReply {
@@ -411,7 +411,7 @@ fn react(
                 state: OrderState::None,
                 leader_hint,
                 retry_after_ms: 10,
-                ..paid(site_id)
+                ..*paid(site_id)
             };
             let start = out.len();
             respond(header.kind, rejection, correlation, out);
@@ -430,7 +430,7 @@ fn react(
         }
         Act::UnknownCode => {
             let start = out.len();
-            respond(header.kind, paid(site_id), correlation, out);
+            respond(header.kind, *paid(site_id), correlation, out);
             out[start + 16..start + 18].copy_from_slice(&9_999_u16.to_le_bytes());
         }
         Act::WrongKind => paid(site_id).encode_frame(kind::CLOSE | kind::REPLY, correlation, out),
@@ -441,7 +441,7 @@ fn react(
 fn respond(request: u8, reply: OrderReply, correlation: u64, out: &mut Vec<u8>) {
     match request {
         kind::REFUND | kind::QUERY_REFUND => {
-            let refunded = RefundReply { code: reply.code, ..refunded() };
+            let refunded = RefundReply { code: reply.code, ..*refunded() };
             refunded.encode_frame(request | kind::REPLY, correlation, out);
         }
         _ => reply.encode_frame(request | kind::REPLY, correlation, out),
@@ -449,8 +449,8 @@ fn respond(request: u8, reply: OrderReply, correlation: u64, out: &mut Vec<u8>) 
 }
 
 /// A paid reply whose `channel` identifies the responding site.
-pub fn paid(site: u8) -> OrderReply {
-    OrderReply {
+pub fn paid(site: u8) -> WithParts<OrderReply> {
+    WithParts::from(OrderReply {
         code: Code::Ok,
         retry_after_ms: 0,
         replayed: false,
@@ -466,11 +466,11 @@ pub fn paid(site: u8) -> OrderReply {
         leader_hint: 0,
         out_trade_no: ShortText::EMPTY,
         channel_ref: ShortText::EMPTY,
-    }
+    })
 }
 
-pub fn refunded() -> RefundReply {
-    RefundReply {
+pub fn refunded() -> WithParts<RefundReply> {
+    WithParts::from(RefundReply {
         code: Code::Ok,
         retry_after_ms: 0,
         replayed: false,
@@ -484,11 +484,11 @@ pub fn refunded() -> RefundReply {
         finished_at_ms: 4,
         leader_hint: 0,
         channel_ref: ShortText::EMPTY,
-    }
+    })
 }
 
-pub fn event() -> Event {
-    event_of(1)
+pub fn event() -> WithParts<Event> {
+    event_of(1).into()
 }
 
 /// An event whose id identifies the sending site.

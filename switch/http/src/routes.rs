@@ -376,7 +376,7 @@ pub(super) async fn put_payment(
     let capture = body.capture.map_or(CaptureMode::Automatic, |mode| mode.0);
     let send = |sender: Client| async move {
         match capture {
-            CaptureMode::Automatic => sender.pay_with_parts(pay, signer, within).await,
+            CaptureMode::Automatic => sender.pay(pay, signer, within).await,
             CaptureMode::Manual => sender.authorise(pay, signer, within).await,
         }
     };
@@ -413,7 +413,7 @@ async fn query(
     let (server, call, within) = (&*server, &call, server.deadline);
     let fetch = || async move {
         let client = server.client.acquire().await?;
-        let response = call.until_hangup(&client).query_with_parts(request, signer, within).await;
+        let response = call.until_hangup(&client).query(request, signer, within).await;
         response.map_err(|error| Problem::from(error).for_read())
     };
     let watch =
@@ -456,10 +456,8 @@ async fn close(
     let Nothing {} = read(&headers, body).await?;
     let request = order_request(&call, false);
     let client = server.client.acquire().await?;
-    let response = call
-        .until_hangup(&client)
-        .close_with_parts(&request, call.signer(), server.deadline)
-        .await?;
+    let response =
+        call.until_hangup(&client).close(&request, call.signer(), server.deadline).await?;
     call.finish(reply::cancellation(
         &call.mch_id,
         &call.out_trade_no,
@@ -477,10 +475,8 @@ async fn reverse(
     let Nothing {} = read(&headers, body).await?;
     let request = order_request(&call, false);
     let client = server.client.acquire().await?;
-    let response = call
-        .until_hangup(&client)
-        .reverse_with_parts(&request, call.signer(), server.deadline)
-        .await?;
+    let response =
+        call.until_hangup(&client).reverse(&request, call.signer(), server.deadline).await?;
     call.finish(reply::reversal(
         &call.mch_id,
         &call.out_trade_no,
@@ -522,10 +518,8 @@ async fn refund(
         auth: Auth::NONE,
     };
     let client = server.client.acquire().await?;
-    let response = call
-        .until_hangup(&client)
-        .refund_with_parts(&refund, call.signer(), server.deadline)
-        .await?;
+    let response =
+        call.until_hangup(&client).refund(&refund, call.signer(), server.deadline).await?;
     call.rule_out_link(&server, response.reply.code).await?;
     call.finish(reply::refund(&call.mch_id, &call.out_trade_no, &out_refund_no, &response))
 }
@@ -539,11 +533,11 @@ async fn query_refund(
     let (until, signer, within) = (hold::deadline(call.wait), call.signer(), server.deadline);
     let first = call
         .until_hangup(&*server.client.acquire().await?)
-        .query_refund_with_parts(query, signer, within)
+        .query_refund(query, signer, within)
         .await;
     let first = first.map_err(|error| Problem::from(error).for_read())?;
     let watch = |client: Arc<Client>, poll| async move {
-        client.long_poll_refund_with_parts(query, poll, signer).await
+        client.long_poll_refund(query, poll, signer).await
     };
     let response = hold::await_final(&server, mch_id, until, &call.hangup, first, watch).await;
     call.rule_out_link(&server, response.reply.code).await?;

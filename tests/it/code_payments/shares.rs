@@ -6,9 +6,7 @@ use crate::cluster::connect_to;
 use crate::http::Caller;
 use protocol::client::Client;
 use protocol::id::OutRefundNo;
-use protocol::message::{
-    Auth, Authorised, Capture, Payout, QueryRefund, Receiver, Share, Tags, Watch,
-};
+use protocol::message::{Auth, Capture, LongPoll, Payout, QueryRefund, Receiver, Share, Tags};
 use protocol::money::Amount;
 use serde_json::{Value, json};
 use tests::caller::{barcode, payment, with};
@@ -193,7 +191,9 @@ async fn shares(client: &Client, signer: &Signer, m: &Merchant) {
     let query = QueryRefund { mch_id, order, out_refund_no: id, auth };
     let request = async || client.share(&share, signer, WITHIN).await.unwrap();
     until(request, |it| it.code == Code::Ok).await;
-    let request = async || client.query_share(&query, Some(Watch), signer, WITHIN).await.unwrap();
+    let known_state = RefundState::Processing.wire();
+    let poll = LongPoll { hold_ms: LongPoll::HOLD_MAX_MS, known_state };
+    let request = async || client.long_poll_share(&query, poll, signer).await.unwrap();
     assert_eq!(until(request, |it| it.state == RefundState::Success).await.amount, 300);
     let as_refund = client.query_refund(&query, signer, WITHIN).await.unwrap();
     assert_eq!(as_refund.code, Code::RefundNotFound);
@@ -202,7 +202,7 @@ async fn shares(client: &Client, signer: &Signer, m: &Merchant) {
 async fn captures(client: &Client, signer: &Signer, m: &Merchant) {
     let held = pay(m, "held", 500);
     let request = async || client.authorise(&held, signer, WITHIN).await.unwrap();
-    until(request, |it| Authorised::of(it.parts()) == Some(Authorised(500))).await;
+    until(request, |it| it.authorised() == Some(500)).await;
     let Pay { mch_id, currency, wait_ms, auth, .. } = held;
     let amount = Amount::new(300).unwrap();
     let capture = Capture { mch_id, order: by_id("held"), amount, currency, wait_ms, auth };

@@ -302,7 +302,7 @@ impl MerchantCall {
         let (mch_id, order) = (self.mch_id, OrderRef::OutTradeNo(out_trade_no));
         let request = OrderRequest { mch_id, order, refresh: false, wait_ms: 0, auth: Auth::NONE };
         let client = self.server.client.acquire().await?;
-        let found = client.query_with_parts(&request, &self.signer(), self.server.deadline).await;
+        let found = client.query(&request, &self.signer(), self.server.deadline).await;
         let found = found.map_err(|error| Problem::from(error).for_read())?;
         require_ok(found.reply.code, found.reply.retry_after_ms)?;
         if found.reply.transaction_id.is_none() {
@@ -321,7 +321,7 @@ impl MerchantCall {
         let (mch_id, order) = (self.mch_id, OrderRef::OutTradeNo(out_trade_no));
         let request = QueryRefund { mch_id, order, out_refund_no, auth: Auth::NONE };
         let (client, within) = (self.server.client.acquire().await?, self.server.deadline);
-        let found = client.query_refund_with_parts(&request, &self.signer(), within).await;
+        let found = client.query_refund(&request, &self.signer(), within).await;
         let found = found.map_err(|error| Problem::from(error).for_read())?;
         require_ok(found.reply.code, found.reply.retry_after_ms)?;
         Ok(found)

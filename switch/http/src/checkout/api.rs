@@ -122,7 +122,7 @@ impl LinkCall {
     async fn query(&self, ordinal: u8) -> Result<Try, Problem> {
         let request = tries::request(self.mch_id, &self.id, ordinal)?;
         let (client, signer) = (self.server.client.acquire().await?, terms::payer_signer(None));
-        let response = client.query_with_parts(&request, &signer, self.server.deadline).await;
+        let response = client.query(&request, &signer, self.server.deadline).await;
         Ok(Try::new(ordinal, &response.map_err(|error| Problem::from(error).for_read())?))
     }
 

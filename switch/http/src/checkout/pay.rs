@@ -181,7 +181,7 @@ impl Visit {
             second: Auth::NONE,
         };
         let client = self.browser.public.server.client.acquire().await?;
-        let response = client.pay_with_parts(&pay, &self.signer(), DEADLINE).await?;
+        let response = client.pay(&pay, &self.signer(), DEADLINE).await?;
         Ok(Try::new(new.ordinal, &response))
     }
 

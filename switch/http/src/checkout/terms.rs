@@ -35,8 +35,7 @@ pub(super) async fn read(
 ) -> Result<(Profile, Option<LinkTerms>), Problem> {
     let order = OrderRef::OutTradeNo(id);
     let request = OrderRequest { mch_id, order, refresh: false, wait_ms: 0, auth: Auth::NONE };
-    let response =
-        server.client.acquire().await?.query_with_parts(&request, signer, server.deadline).await;
+    let response = server.client.acquire().await?.query(&request, signer, server.deadline).await;
     let response = response.map_err(|error| Problem::from(error).for_read())?;
     match (Profile::of(response.parts()), response.reply.code) {
         (Some(profile), _) => Ok((profile, LinkTerms::of(response.parts()))),

@@ -96,7 +96,7 @@ impl PublicState {
         let request = tries::request(mch_id, "profile", 0)?;
         let signer = signer(code, 0, Currency::new(currency));
         let client = self.server.client.acquire().await?;
-        let response = client.query_with_parts(&request, &signer, DEADLINE).await?;
+        let response = client.query(&request, &signer, DEADLINE).await?;
         match (Profile::of(response.parts()), response.reply.code) {
             (Some(profile), _) => {
                 let without_h5 = WithoutH5::of(response.parts());
@@ -229,7 +229,7 @@ impl Visit {
         let request = tries::request(self.link.mch_id, &self.link.id, ordinal)?;
         let request = OrderRequest { refresh, ..request };
         let client = self.browser.public.server.client.acquire().await?;
-        Ok(Try::new(ordinal, &client.query_with_parts(&request, &self.signer(), DEADLINE).await?))
+        Ok(Try::new(ordinal, &client.query(&request, &self.signer(), DEADLINE).await?))
     }
 
     pub(super) fn forget_progress(&self) {

@@ -134,8 +134,7 @@ pub(super) async fn create(
         auth: Auth::NONE,
     };
     let client = server.client.acquire().await?;
-    let response =
-        call.until_hangup(&client).share_with_parts(&share, call.signer(), server.deadline).await?;
+    let response = call.until_hangup(&client).share(&share, call.signer(), server.deadline).await?;
     call.rule_out_link(&server, response.reply.code).await?;
     call.finish(match FieldAtFault::of(response.parts()) {
         Some(FieldAtFault(name)) if name.as_str() == "receiver" => {
@@ -154,7 +153,7 @@ pub(super) async fn query(
     let until = hold::deadline(call.wait);
     let first = call
         .until_hangup(&*server.client.acquire().await?)
-        .query_share(query, None, signer, within)
+        .query_share(query, signer, within)
         .await;
     let first = first.map_err(|error| Problem::from(error).for_read())?;
     let watch = |client: Arc<Client>, poll| async move {

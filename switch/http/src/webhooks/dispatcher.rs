@@ -69,7 +69,7 @@ impl Dispatcher {
         let mut is_stopping = false;
         loop {
             tokio::select! {
-                received = events.next_with_parts(), if source.has_space(&self.queues) => {
+                received = events.next(), if source.has_space(&self.queues) => {
                     match received {
                         Ok((event, receipt)) => self.on_event(source, &event, receipt),
                         Err(ClientError::Refused(code)) => S::on_rejected(code),

@@ -35,7 +35,7 @@ pub(super) async fn run(server: Arc<ApiServer>, sender: Sender) {
     loop {
         // Only this subscription exists without `[[webhooks]]`, so it can announce their removal.
         let own = reloads.borrow_and_update().1.clone();
-        let events = server.client.acquire_now().subscribe_webhooks_announcing(&own);
+        let events = server.client.acquire_now().subscribe_webhooks(&own);
         health.stall().renew(Instant::now());
         tokio::select! {
             () = dispatcher.deliver(&server, &mut source, events) => sleep(RESUBSCRIBE_PAUSE / 10).await,

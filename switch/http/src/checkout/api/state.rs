@@ -134,7 +134,7 @@ impl LinkCall {
         let signer = self.signer(Checkout::FOREVER, None);
         for ordinal in 1..=TRIES_MAX {
             let request = tries::request(self.mch_id, &self.id, ordinal)?;
-            let response = client.close_with_parts(&request, &signer, self.server.deadline).await;
+            let response = client.close(&request, &signer, self.server.deadline).await;
             let response = response.map_err(|error| Problem::from(error).after_sending())?;
             if !matches!(Try::new(ordinal, &response).position()?, None | Some(Position::Open(_))) {
                 break;
