@@ -10,7 +10,6 @@ use std::fmt;
 
 wire_enum! {
     /// On whose behalf a [`Checkout`] request is sent.
-    #[non_exhaustive]
     CheckoutRole: u8 {
         /// The payer of a payment link.
         Link = 1,

@@ -17,7 +17,6 @@ pub struct PayerWallet(pub ShortText);
 
 /// The details of an event's payment. They are the same in every redelivery.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct EventContext<'a> {
     /// The merchant's tags ([`part::TAGS`]); `None`: unknown.
     pub tags: Option<Tags<'a>>,

@@ -8,7 +8,6 @@ use crate::wire::{Reader, put_short, short_text};
 
 /// What occupies an order ID in place of a payment ([`part::LINK`]).
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Marker {
     /// A payment link has this ID.
     Link(LinkTerms),
@@ -18,7 +17,6 @@ pub enum Marker {
 
 wire_enum! {
     /// Whether a link can still get a new try, by the leader's clock.
-    #[non_exhaustive]
     LinkValidity: u8 {
         /// The link can get a new try.
         Valid = 1,

@@ -71,7 +71,6 @@ pub struct OfferWallet(pub ShortText);
 
 wire_enum! {
     /// The kind of an [`Offer`].
-    #[non_exhaustive]
     OfferKind: u8 {
         /// Text of a QR code.
         QrCode = 1,
@@ -84,7 +83,6 @@ wire_enum! {
 
 wire_enum! {
     /// What a declined payment means for another try ([`part::RETRY_ADVICE`]).
-    #[non_exhaustive]
     RetryAdvice: u8 {
         /// Authenticate the payer, then pay under a new order ID.
         Authenticate = 1,
@@ -95,7 +93,6 @@ wire_enum! {
 
 wire_enum! {
     /// Where a refund was made that payswitch has only recorded ([`part::REFUND_ORIGIN`]).
-    #[non_exhaustive]
     RefundOrigin: u8 {
         /// In the provider's app or portal.
         Provider = 1,

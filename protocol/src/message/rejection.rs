@@ -7,7 +7,6 @@ use crate::wire::{Reader, put_short, short_text};
 
 wire_enum! {
     /// Why a new payment got `CHANNEL_UNAVAILABLE` ([`part::UNAVAILABLE`]).
-    #[non_exhaustive]
     Unavailable: u8 {
         /// The channel is down.
         Down = 1,

@@ -39,7 +39,6 @@ pub struct DeliveryAttempt {
 
 wire_enum! {
     /// How a [`DeliveryAttempt`] ended.
-    #[non_exhaustive]
     DeliveryResult: u8 {
         /// A 2xx status.
         Delivered = 1,
@@ -62,7 +61,6 @@ wire_enum! {
 
 wire_enum! {
     /// Why a [`DeliveryAttempt`] ended in [`DeliveryResult::Connect`] or [`DeliveryResult::Tls`].
-    #[non_exhaustive]
     DeliveryCause: u8 {
         /// Nothing listens on the port.
         Refused = 1,

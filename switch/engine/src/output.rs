@@ -94,13 +94,14 @@ impl EventParts {
         if let Some(origin) = self.origin {
             origin.encode(out);
         }
-        let mut context = EventContext::default();
-        if let Some((code_id, tags)) = self.labels.as_ref().map(Labels::split) {
-            (context.code_id, context.tags) = (code_id, Some(tags));
-        }
-        context.link_id = self.link_id;
-        context.refunded = self.refunded;
-        context.payer_amount = self.payer_amount;
+        let (code_id, tags) = self.labels.as_ref().map(Labels::split).unzip();
+        let context = EventContext {
+            tags,
+            link_id: self.link_id,
+            code_id: code_id.flatten(),
+            refunded: self.refunded,
+            payer_amount: self.payer_amount,
+        };
         context.encode(out);
         if let Some(wallet) = &self.wallet {
             wallet.encode(out);

@@ -275,8 +275,8 @@ pub(super) fn payment_with_warning(
         let why = format!("`wallets` excludes every wallet on the route; valid wallets: {valid}");
         problem = problem.field("tags", &why);
     }
-    if let Some(detail) = Unavailable::of(parts).and_then(unavailable) {
-        problem = problem.because(detail);
+    if let Some(cause) = Unavailable::of(parts) {
+        problem = problem.because(unavailable(cause));
     }
     if reply.state != OrderState::None {
         problem.payment = Some(Box::new(known()));
@@ -302,8 +302,8 @@ pub(super) fn with_detail(problem: Problem, parts: Parts<'_>) -> Problem {
 }
 
 /// Explains why a channel is unavailable, without figures or names, as merchants share channels.
-fn unavailable(cause: Unavailable) -> Option<&'static str> {
-    Some(match cause {
+fn unavailable(cause: Unavailable) -> &'static str {
+    match cause {
         Unavailable::Down => "the channel is down",
         Unavailable::Drained => "the channel is drained or under maintenance",
         Unavailable::Connections => "the channel is limited by its connections to the provider",
@@ -316,8 +316,7 @@ fn unavailable(cause: Unavailable) -> Option<&'static str> {
         }
         Unavailable::TraceNumbers => "the channel is limited by its card trace numbers",
         Unavailable::Handover => "the channel is paused while another site takes over",
-        _ => return None,
-    })
+    }
 }
 
 /// Explains why a site, rather than this server, has rejected a field.

@@ -55,7 +55,7 @@ async fn read_link(
         _ if closed_ms.is_some_and(|it| it < terms.expire_ms) => "CLOSED",
         LinkValidity::Valid => "OPEN",
         LinkValidity::Restored => "RESTORED",
-        _ => "EXPIRED",
+        LinkValidity::Expired => "EXPIRED",
     };
     let tag = |name| terms.tags().texts().find(|tag| tag.0 == name).unwrap_or_default().1.into();
     Ok(payment.is_none().then(|| UnusedLink {

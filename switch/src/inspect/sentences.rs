@@ -25,7 +25,9 @@ fn describe_external(origin: RefundOrigin, amount: &str, channel: &str) -> Strin
     match origin {
         RefundOrigin::Chargeback => format!("a chargeback of {amount} at {channel}"),
         RefundOrigin::Lost => format!("a refund of {amount} that was lost in a restore"),
-        _ => format!("a refund of {amount} made at {channel}, outside payswitch"),
+        RefundOrigin::Provider => {
+            format!("a refund of {amount} made at {channel}, outside payswitch")
+        }
     }
 }
 
