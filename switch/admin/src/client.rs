@@ -11,8 +11,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use hyper::http::request::{Builder, Parts};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::{ServerName, UnixTime};
@@ -26,7 +25,7 @@ use switch_base::lookup::look_up;
 use tokio::task::JoinHandle;
 use tokio_rustls::TlsConnector;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -102,6 +101,9 @@ impl ClientError {
     }
 }
 
+/// A response's status and body.
+pub(super) type WholeResponse = Result<(StatusCode, Bytes), ClientError>;
+
 /// The most redirects to a leader that one request follows.
 const REDIRECTS_MAX: u32 = 3;
 /// How long a request waits for an election. Distant sites take 1.6 s to detect a failure.
@@ -131,6 +133,36 @@ impl Endpoint {
         let server_name = ServerName::try_from(server_name.to_owned())
             .map_err(|_| ClientError::NotConfigured("sites.server_name"))?;
         Ok(Self { address, server_name })
+    }
+
+    /// Fails with [`ClientError::Timeout`] if `work` takes longer than `waited`.
+    pub(super) async fn within<T>(
+        &self,
+        waited: Duration,
+        work: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        let late = |_| ClientError::Timeout { address: self.address.clone(), waited };
+        tokio::time::timeout(waited, work).await.map_err(late)?
+    }
+
+    fn broken(&self, cause: impl ToString) -> ClientError {
+        ClientError::Broken { address: self.address.clone(), message: cause.to_string() }
+    }
+}
+
+/// A request to an admin server.
+#[derive(Default)]
+pub(super) struct AdminRequest<'a> {
+    pub(super) method: Method,
+    pub(super) path: &'a str,
+    /// A browser's `Authorization` header.
+    pub(super) token: Option<&'a HeaderValue>,
+    pub(super) body: Bytes,
+}
+
+impl<'a> AdminRequest<'a> {
+    pub(super) fn get(path: &'a str) -> Self {
+        Self { path, ..Self::default() }
     }
 }
 
@@ -174,7 +206,7 @@ impl Client {
     fn best_site(&self) -> &Endpoint {
         let (mut unready, mut broken) = (None, None);
         for (_, site) in &self.sites {
-            match self.response(site, Method::GET, "/ready?for=queries", Bytes::new()) {
+            match self.response(site, &AdminRequest::get("/ready?for=queries")) {
                 Ok((status, _)) if !status.is_server_error() => return site,
                 Ok(_) => unready = unready.or(Some(site)),
                 Err(ClientError::Broken { .. }) => broken = broken.or(Some(site)),
@@ -241,7 +273,7 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        self.request(Method::GET, path, Bytes::new())
+        self.request(&AdminRequest::get(path))
     }
 
     /// `POST path` with a JSON body.
@@ -253,19 +285,15 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
-        self.request(Method::POST, path, Bytes::from(serde_json::to_vec(body)?))
+        let body = Bytes::from(serde_json::to_vec(body)?);
+        self.request(&AdminRequest { method: Method::POST, path, token: None, body })
     }
 
     /// Sends the request to the leader. Retries during an election, for up to `ELECTION_MAX`.
-    fn request<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<T, ClientError> {
+    fn request<T: DeserializeOwned>(&self, request: &AdminRequest<'_>) -> Result<T, ClientError> {
         let until = Instant::now() + ELECTION_MAX;
         loop {
-            match self.follow(method.clone(), path, body.clone()) {
+            match self.follow(request) {
                 Err(error) if error.is_leaderless() && Instant::now() < until => {
                     std::thread::sleep(ELECTION_POLL);
                 }
@@ -275,69 +303,27 @@ impl Client {
     }
 
     /// Sends the request to the site and follows its redirects to the leader.
-    fn follow<T: DeserializeOwned>(
-        &self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<T, ClientError> {
-        let mut site = &self.site;
+    fn follow<T: DeserializeOwned>(&self, request: &AdminRequest<'_>) -> Result<T, ClientError> {
+        let mut result = self.response(&self.site, request).and_then(decode_response);
         for _ in 0..REDIRECTS_MAX {
-            match self.request_at(site, method.clone(), path, body.clone()) {
-                Err(ClientError::Rejected { leader: Some(leader), status, code, message }) => {
-                    let next = self.sites.iter().find(|(id, _)| *id == leader);
-                    let Some((_, next)) = next else {
-                        let leader = Some(leader);
-                        return Err(ClientError::Rejected { leader, status, code, message });
-                    };
-                    site = next;
-                }
-                response => return response,
-            }
+            let Err(ClientError::Rejected { leader: Some(leader), .. }) = &result else { break };
+            let Some((_, next)) = self.sites.iter().find(|(id, _)| id == leader) else { break };
+            result = self.response(next, request).and_then(decode_response);
         }
-        self.request_at(site, method, path, body)
-    }
-
-    fn request_at<T: DeserializeOwned>(
-        &self,
-        site: &Endpoint,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<T, ClientError> {
-        self.response(site, method, path, body).and_then(decode_response)
-    }
-
-    fn response(
-        &self,
-        site: &Endpoint,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), ClientError> {
-        let address = || site.address.clone();
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .map_err(|source| ClientError::Unreachable { address: address(), source })?;
-        let exchange = self.exchange(site, method, path, body);
-        let result = runtime.block_on(async {
-            let timed = tokio::time::timeout(self.timeout, exchange).await;
-            timed.unwrap_or(Err(ClientError::Timeout { address: address(), waited: self.timeout }))
-        });
-        // Do not wait for a name server that is down.
-        runtime.shutdown_background();
         result
     }
 
-    async fn exchange(
-        &self,
-        site: &Endpoint,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), ClientError> {
-        AdminConnection::open(site, Arc::clone(&self.tls)).await?.request(method, path, body).await
+    fn response(&self, site: &Endpoint, request: &AdminRequest<'_>) -> WholeResponse {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|source| ClientError::Unreachable { address: site.address.clone(), source })?;
+        let result = runtime.block_on(site.within(self.timeout, async {
+            AdminConnection::open(site, Arc::clone(&self.tls)).await?.send(request).await
+        }));
+        // Do not wait for a name server that is down.
+        runtime.shutdown_background();
+        result
     }
 }
 
@@ -364,9 +350,9 @@ pub(super) fn decode_response<T: DeserializeOwned>(
     Err(ClientError::Rejected { status: status.as_u16(), code, message, leader })
 }
 
-/// A connection to a site's admin server.
+/// A connection to a site's admin server. It never repeats a request.
 pub(super) struct AdminConnection {
-    address: Address,
+    site: Endpoint,
     sender: http1::SendRequest<Full<Bytes>>,
     connection: Option<JoinHandle<hyper::Result<()>>>,
 }
@@ -376,23 +362,32 @@ impl AdminConnection {
         site: &Endpoint,
         tls: Arc<rustls::ClientConfig>,
     ) -> Result<Self, ClientError> {
-        let address = || site.address.clone();
-        let unreachable = |source| ClientError::Unreachable { address: address(), source };
-        let broken = |message: String| ClientError::Broken { address: address(), message };
+        let unreachable =
+            |source| ClientError::Unreachable { address: site.address.clone(), source };
         let found = look_up(&site.address).await.map_err(unreachable)?;
         let stream = tokio::net::TcpStream::connect(&found[..]).await.map_err(unreachable)?;
         // With Nagle's algorithm, each handshake step would wait for the previous step's ACK.
         stream.set_nodelay(true).map_err(unreachable)?;
         let stream = TlsConnector::from(tls).connect(site.server_name.clone(), stream).await;
-        let stream = stream.map_err(|error| broken(cause::describe(&error)))?;
-        let (sender, connection) = http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| broken(error.to_string()))?;
-        Ok(Self { address: address(), sender, connection: Some(tokio::spawn(connection)) })
+        let stream = TokioIo::new(stream.map_err(|error| site.broken(cause::describe(&error)))?);
+        let (sender, connection) = http1::handshake(stream).await.map_err(|it| site.broken(it))?;
+        Ok(Self { site: site.clone(), sender, connection: Some(tokio::spawn(connection)) })
     }
 
     /// Sends a request, and returns the head of its response.
-    async fn begin(&mut self, request: Request<Full<Bytes>>) -> Result<Response<Incoming>, String> {
+    async fn begin(
+        &mut self,
+        request: &AdminRequest<'_>,
+    ) -> Result<Response<Incoming>, ClientError> {
+        let mut head = Request::builder().method(request.method.clone()).uri(request.path);
+        if let Some(token) = request.token {
+            head = head.header(AUTHORIZATION, token);
+        }
+        let request = head
+            .header(HOST, "admin")
+            .header(CONTENT_TYPE, "application/json")
+            .body(Full::new(request.body.clone()))
+            .map_err(|error| self.site.broken(error))?;
         let sent = async {
             self.sender.ready().await?;
             self.sender.send_request(request).await
@@ -410,55 +405,21 @@ impl AdminConnection {
         {
             error = own;
         }
-        Err(cause::describe(&error))
+        Err(self.site.broken(cause::describe(&error)))
     }
 
     pub(super) fn is_open(&self) -> bool {
         !self.sender.is_closed()
     }
 
-    pub(super) async fn request(
-        &mut self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), ClientError> {
-        self.send(Request::builder().method(method).uri(path), body).await
+    pub(super) async fn send(&mut self, request: &AdminRequest<'_>) -> WholeResponse {
+        let response = self.begin(request).await?;
+        self.read(response).await
     }
 
-    /// Forwards a browser's request. Of its headers, only `Authorization` is kept.
-    pub(super) async fn forward(
-        &mut self,
-        head: &Parts,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), ClientError> {
-        let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-        let mut request = Request::builder().method(head.method.clone()).uri(path);
-        if let Some(token) = head.headers.get(AUTHORIZATION) {
-            request = request.header(AUTHORIZATION, token);
-        }
-        let timed = tokio::time::timeout(REQUEST_TIMEOUT, self.send(request, body)).await;
-        timed.unwrap_or_else(|_| {
-            Err(ClientError::Timeout { address: self.address.clone(), waited: REQUEST_TIMEOUT })
-        })
-    }
-
-    async fn send(
-        &mut self,
-        request: Builder,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), ClientError> {
-        let address = self.address.clone();
-        let broken = |message: String| ClientError::Broken { address: address.clone(), message };
-        let request = request
-            .header(HOST, "admin")
-            .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(body))
-            .map_err(|error| broken(error.to_string()))?;
-        let response = self.begin(request).await.map_err(broken)?;
+    async fn read(&self, response: Response<Incoming>) -> WholeResponse {
         let status = response.status();
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| broken(error.to_string()))?;
-        Ok((status, body.to_bytes()))
+        Ok((status, body.map_err(|error| self.site.broken(error))?.to_bytes()))
     }
 }

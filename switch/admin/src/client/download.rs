@@ -1,18 +1,14 @@
 //! Streams responses of any length to a writer.
 
-use super::{
-    AdminConnection, Client, ClientError, REQUEST_TIMEOUT, RESPONSE_BYTES_MAX, decode_response,
-};
-use http_body_util::{BodyExt, Full, Limited};
+use super::{AdminConnection, AdminRequest, Client, ClientError, REQUEST_TIMEOUT, decode_response};
+use http_body_util::BodyExt;
+use hyper::Response;
 use hyper::body::Incoming;
-use hyper::header::HOST;
-use hyper::{Request, Response};
 use serde::de::IgnoredAny;
 use std::io::Write;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Runtime;
-use tokio::time::timeout;
 
 /// The timeout for each chunk. A site may search for a long time between two.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(300);
@@ -32,12 +28,12 @@ impl Client {
             Some(IdleConnection(runtime, connection)) => (runtime, Some(connection)),
             None => {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-                (runtime.map_err(|error| self.broken(&error))?, None)
+                (runtime.map_err(|error| self.site.broken(error))?, None)
             }
         };
         let result = runtime.block_on(async {
             let (connection, response) = self.begin_download(connection, path).await?;
-            self.stream(response, sink).await.map(|()| connection)
+            connection.stream(response, sink).await.map(|()| connection)
         });
         match result {
             Ok(connection) => {
@@ -58,54 +54,38 @@ impl Client {
         idle: Option<AdminConnection>,
         path: &str,
     ) -> Result<(AdminConnection, Response<Incoming>), ClientError> {
-        let request = || {
-            let request = Request::get(path).header(HOST, "admin").body(Full::default());
-            request.map_err(|error| self.broken(&error))
-        };
+        let (site, request) = (&self.site, AdminRequest::get(path));
         // The site closes idle and old connections, and a `GET` can be repeated.
         if let Some(mut connection) = idle
-            && let Ok(Ok(response)) = timeout(REQUEST_TIMEOUT, connection.begin(request()?)).await
+            && let Ok(response) = site.within(REQUEST_TIMEOUT, connection.begin(&request)).await
         {
             return Ok((connection, response));
         }
-        let request = request()?;
-        let opened =
-            timeout(REQUEST_TIMEOUT, AdminConnection::open(&self.site, Arc::clone(&self.tls)));
-        let timed_out = |_| ClientError::Timeout {
-            address: self.site.address.clone(),
-            waited: REQUEST_TIMEOUT,
-        };
-        let mut connection = opened.await.map_err(timed_out)??;
-        let response = self.timed(connection.begin(request)).await?;
+        let opened = AdminConnection::open(site, Arc::clone(&self.tls));
+        let mut connection = site.within(REQUEST_TIMEOUT, opened).await?;
+        let response = site.within(CHUNK_TIMEOUT, connection.begin(&request)).await?;
         Ok((connection, response))
     }
+}
 
+impl AdminConnection {
     async fn stream(
         &self,
-        response: Response<Incoming>,
+        mut response: Response<Incoming>,
         sink: &mut dyn Write,
     ) -> Result<(), ClientError> {
-        let (status, mut body) = (response.status(), response.into_body());
-        if !status.is_success() {
-            let rejection = self.timed(Limited::new(body, RESPONSE_BYTES_MAX).collect()).await?;
-            return decode_response::<IgnoredAny>((status, rejection.to_bytes())).map(drop);
+        let site = &self.site;
+        if !response.status().is_success() {
+            let rejection = site.within(CHUNK_TIMEOUT, self.read(response)).await?;
+            return decode_response::<IgnoredAny>(rejection).map(drop);
         }
-        while let Some(frame) = self.timed(async { body.frame().await.transpose() }).await? {
+        loop {
+            let next = async {
+                response.body_mut().frame().await.transpose().map_err(|it| site.broken(it))
+            };
+            let Some(frame) = site.within(CHUNK_TIMEOUT, next).await? else { return Ok(()) };
             let written = frame.data_ref().map_or(Ok(()), |piece| sink.write_all(piece));
-            written.map_err(|error| self.broken(&error))?;
+            written.map_err(|error| site.broken(error))?;
         }
-        Ok(())
-    }
-
-    async fn timed<T, E: std::fmt::Display>(
-        &self,
-        step: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, ClientError> {
-        let result = timeout(CHUNK_TIMEOUT, step).await.map_err(|error| self.broken(&error))?;
-        result.map_err(|error| self.broken(&error))
-    }
-
-    fn broken(&self, error: &dyn std::fmt::Display) -> ClientError {
-        ClientError::Broken { address: self.site.address.clone(), message: error.to_string() }
     }
 }

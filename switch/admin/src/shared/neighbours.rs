@@ -1,12 +1,13 @@
 //! A client for the admin servers of the other sites, the *neighbours*. It presents this site's
 //! certificate, which may read statistics and lists but change nothing.
 
-use crate::client::{AdminConnection, ClientError, Endpoint, decode_response};
+use crate::client::{
+    AdminConnection, AdminRequest, ClientError, Endpoint, REQUEST_TIMEOUT, WholeResponse,
+    decode_response,
+};
 use crate::config::{Address, Config, SiteConfig};
 use crate::control::Control;
 use crate::tls::{self, Credentials};
-use bytes::Bytes;
-use hyper::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -14,7 +15,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 /// The time-out for another site's response. The console waits for that response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -109,27 +109,16 @@ impl Neighbours {
         path: &str,
         time_limit: Duration,
     ) -> Result<T, ClientError> {
-        let neighbour = self.find(site)?;
-        neighbour.with_timeout(time_limit, neighbour.get(path)).await
+        self.find(site)?.get(path, time_limit).await
     }
 
-    /// Opens a new connection for a request that must not be retried. If the peer closed an idle
-    /// one just as it was reused, it would be unknown whether the request arrived.
-    pub(crate) async fn connect(&self, site: u16) -> Result<AdminConnection, ClientError> {
-        let neighbour = self.find(site)?;
-        neighbour.with_timeout(CONNECT_TIMEOUT, neighbour.connect()).await
-    }
-
-    /// An idle connection, for a request that may be retried.
-    pub(crate) fn take_idle(&self, site: u16) -> Option<AdminConnection> {
-        self.find(site).ok()?.take_idle()
-    }
-
-    /// Returns a connection to the pool once its response has been read.
-    pub(crate) fn put_idle(&self, site: u16, connection: AdminConnection) {
-        if let Ok(neighbour) = self.find(site) {
-            neighbour.put_idle(connection);
-        }
+    /// Forwards a browser's request. The outer error proves that a change was not sent.
+    pub(crate) async fn forward(
+        &self,
+        site: u16,
+        request: &AdminRequest<'_>,
+    ) -> Result<WholeResponse, ClientError> {
+        self.find(site)?.send(request, CONNECT_TIMEOUT, REQUEST_TIMEOUT).await
     }
 
     pub(crate) fn address(&self, site: u16) -> Option<Address> {
@@ -144,53 +133,52 @@ impl Neighbours {
 
 impl Neighbour {
     async fn sample(&self, path: &str) -> Other {
-        let (sample, why) = match timeout(RESPONSE_TIMEOUT, self.get(path)).await {
-            Ok(Ok(sample)) => (Some(sample), None),
-            Ok(Err(error)) => (None, Some(error.to_string())),
-            Err(_) => (None, Some("no response".to_owned())),
+        let (sample, why) = match self.get(path, RESPONSE_TIMEOUT).await {
+            Ok(sample) => (Some(sample), None),
+            Err(ClientError::Timeout { .. }) => (None, Some("no response".to_owned())),
+            Err(error) => (None, Some(error.to_string())),
         };
         Other { site: self.site, machine: self.endpoint.address.host(), sample, why }
     }
 
-    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        let idle = self.take_idle();
-        // The other side closes idle connections, so a failure there is worth a second try.
-        if let Some(mut connection) = idle
-            && let Ok(response) = connection.request(Method::GET, path, Bytes::new()).await
-        {
-            self.put_idle(connection);
-            return decode_response(response);
-        }
-        let mut connection = self.connect().await?;
-        let response = connection.request(Method::GET, path, Bytes::new()).await?;
-        self.put_idle(connection);
-        decode_response(response)
+    async fn get<T: DeserializeOwned>(&self, path: &str, wait: Duration) -> Result<T, ClientError> {
+        let request = AdminRequest::get(path);
+        decode_response(self.endpoint.within(wait, self.send(&request, wait, wait)).await??)
     }
 
-    async fn connect(&self) -> Result<AdminConnection, ClientError> {
-        let [cert, key, ca] = &self.tls_files;
-        let tls = Credentials::load(cert, key, ca)?.client(tls::ALPN_ADMIN)?;
-        AdminConnection::open(&self.endpoint, Arc::new(tls)).await
-    }
-
-    async fn with_timeout<T>(
+    /// Hundreds of consoles refresh their pages, so reads reuse connections. The other site may just
+    /// have closed one, and the request is then sent again. So a change always takes a new one.
+    async fn send(
         &self,
-        waited: Duration,
-        work: impl Future<Output = Result<T, ClientError>>,
-    ) -> Result<T, ClientError> {
-        let late = |_| ClientError::Timeout { address: self.endpoint.address.clone(), waited };
-        timeout(waited, work).await.map_err(late)?
+        request: &AdminRequest<'_>,
+        connect_max: Duration,
+        response_max: Duration,
+    ) -> Result<WholeResponse, ClientError> {
+        let idle = if request.method.is_safe() { self.idle().pop() } else { None };
+        if let Some(connection) = idle
+            && let Ok(response) = self.exchange(connection, request, response_max).await
+        {
+            return Ok(Ok(response));
+        }
+        let [cert, key, ca] = &self.tls_files;
+        let tls = Arc::new(Credentials::load(cert, key, ca)?.client(tls::ALPN_ADMIN)?);
+        let opened = AdminConnection::open(&self.endpoint, tls);
+        let connection = self.endpoint.within(connect_max, opened).await?;
+        Ok(self.exchange(connection, request, response_max).await)
     }
 
-    fn take_idle(&self) -> Option<AdminConnection> {
-        self.idle().pop()
-    }
-
-    fn put_idle(&self, connection: AdminConnection) {
+    async fn exchange(
+        &self,
+        mut connection: AdminConnection,
+        request: &AdminRequest<'_>,
+        wait: Duration,
+    ) -> WholeResponse {
+        let response = self.endpoint.within(wait, connection.send(request)).await?;
         let mut idle = self.idle();
         if idle.len() < IDLE_MAX {
             idle.push(connection);
         }
+        Ok(response)
     }
 
     fn idle(&self) -> std::sync::MutexGuard<'_, Vec<AdminConnection>> {

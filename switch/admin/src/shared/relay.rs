@@ -4,12 +4,12 @@
 use super::neighbours::Neighbours;
 use super::request::{ApiError, ApiResult, JSON, LARGE_BODY_MAX, read_body};
 use crate::api::{ErrorBody, ErrorDetail};
-use crate::client::{ClientError, ELECTION_MAX, ELECTION_POLL};
+use crate::client::{AdminRequest, ClientError, ELECTION_MAX, ELECTION_POLL};
 use crate::control::ControlError;
 use crate::finance::bills::upload;
 use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::http::header::{CONTENT_TYPE, LOCATION};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -60,32 +60,16 @@ fn error_detail(response: &Response) -> Option<&ErrorDetail> {
     response.extensions().get()
 }
 
-/// Hundreds of consoles refresh their pages, so reads reuse connections. A change never does.
-async fn send(
-    neighbours: &Neighbours,
-    site: u16,
-    head: &Parts,
-    body: Bytes,
-) -> Result<(StatusCode, Bytes), ApiError> {
-    if head.method.is_safe()
-        && let Some(mut connection) = neighbours.take_idle(site)
-        && let Ok(response) = connection.forward(head, body.clone()).await
-    {
-        neighbours.put_idle(site, connection);
-        return Ok(response);
-    }
-    let mut connection = neighbours.connect(site).await.map_err(|error| {
+/// Of the browser's headers, only `Authorization` is kept.
+async fn forward(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) -> ApiResult {
+    let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
+    let token = head.headers.get(AUTHORIZATION);
+    let request = AdminRequest { method: head.method.clone(), path, token, body };
+    let sent = neighbours.forward(site, &request).await.map_err(|error| {
         let message = format!("site {site} must handle this request, but is unreachable: {error}");
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "site_unreachable", message)
     })?;
-    let response =
-        connection.forward(head, body).await.map_err(|error| no_response(site, &error))?;
-    neighbours.put_idle(site, connection);
-    Ok(response)
-}
-
-async fn forward(neighbours: &Neighbours, site: u16, head: &Parts, body: Bytes) -> ApiResult {
-    let (status, body) = send(neighbours, site, head, body).await?;
+    let (status, body) = sent.map_err(|error| no_response(site, &error))?;
     let rejected = (!status.is_success()).then(|| serde_json::from_slice::<ErrorBody>(&body).ok());
     match rejected.flatten().map(|body| body.error) {
         Some(error) if matches!(&*error.code, "not_leader" | "no_leader") => {

@@ -7,6 +7,7 @@ use super::{CALLER, RESPONSE_BYTES_MAX};
 use crate::config::http::{BooksSite, HttpConfig};
 use crate::lookup::DnsCache;
 use axum::http::header::HOST;
+use axum::http::request::Builder;
 use axum::http::{Request, Response, StatusCode};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -129,10 +130,15 @@ impl Sites {
         body: &impl Serialize,
         within: Duration,
     ) -> Option<T> {
-        let tls = Arc::clone(&self.tls.lock().unwrap_or_else(PoisonError::into_inner));
         let sites = self.usable();
-        let (site, body) = (sites.get(index)?, serde_json::to_vec(body).ok()?);
-        let result = timeout(within, site.post::<T>(tls, path, body)).await;
+        let (site, body) = (sites.get(index)?, Bytes::from(serde_json::to_vec(body).ok()?));
+        let exchange = async {
+            let response = self.send(site, Request::post(path), body, &mut false).await?;
+            let body = response.map_err(|cause| cause.message)?.into_body();
+            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await?;
+            Ok::<T, BoxError>(serde_json::from_slice(&body.to_bytes())?)
+        };
+        let result = timeout(within, exchange).await;
         let result = result.unwrap_or_else(|elapsed| Err(elapsed.into()));
         result.inspect_err(|error| site.warn(path, &error.to_string())).ok()
     }
@@ -142,10 +148,14 @@ impl Sites {
         path: &str,
         caller: Option<IpAddr>,
     ) -> Result<Response<Incoming>, FetchError> {
-        let tls = Arc::clone(&self.tls.lock().unwrap_or_else(PoisonError::into_inner));
         let mut reason = SkipReason::NoBooks;
         for site in self.usable() {
-            let cause = match site.fetch(Arc::clone(&tls), path, caller).await {
+            let mut request = Request::get(path);
+            if let Some(caller) = caller {
+                request = request.header(CALLER, caller.to_string());
+            }
+            let response = self.send(&site, request, Bytes::new(), &mut false).await;
+            let cause = match response {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(cause)) => cause,
                 Err(error) => Cause {
@@ -165,6 +175,27 @@ impl Sites {
             SkipReason::NotBooked => FetchError::NotBooked,
         })
     }
+
+    /// Sends a request once, and sets `is_sent` as soon as the site may have it. The connection is
+    /// not kept, because an idle one would occupy a slot of the admin API, which operators need.
+    async fn send(
+        &self,
+        site: &Site,
+        request: Builder,
+        body: Bytes,
+        is_sent: &mut bool,
+    ) -> Result<Result<Response<Incoming>, Cause>, BoxError> {
+        let request = request.header(HOST, "admin").body(Full::new(body))?;
+        let tls = Arc::clone(&self.tls.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut connection = timeout(CONNECT_MAX, site.connect(tls)).await??;
+        *is_sent = true;
+        let response = connection.send_request(request).await?;
+        if response.status() == StatusCode::OK {
+            return Ok(Ok(response));
+        }
+        let body = Limited::new(response.into_body(), REJECTION_BYTES_MAX).collect().await?;
+        Ok(Err(serde_json::from_slice::<ErrorBody>(&body.to_bytes())?.error))
+    }
 }
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -183,54 +214,6 @@ impl Site {
             Arc::new(Self { entry: entry.clone(), id, warned_at: Mutex::default() })
         };
         config.http.books.iter().map(site).collect()
-    }
-
-    /// Sends a GET over a new connection. Connections are not kept, because an idle one would
-    /// occupy a slot of the site's admin API, which operators need.
-    async fn fetch(
-        &self,
-        tls: Arc<ClientConfig>,
-        path: &str,
-        caller: Option<IpAddr>,
-    ) -> Result<Result<Response<Incoming>, Cause>, BoxError> {
-        let mut request = Request::get(path).header(HOST, "admin");
-        if let Some(caller) = caller {
-            request = request.header(CALLER, caller.to_string());
-        }
-        let request = request.body(Full::default())?;
-        self.send(tls, request).await
-    }
-
-    async fn post<T: DeserializeOwned>(
-        &self,
-        tls: Arc<ClientConfig>,
-        path: &str,
-        body: Vec<u8>,
-    ) -> Result<T, BoxError> {
-        let request = Request::post(path).header(HOST, "admin").body(Full::from(body))?;
-        let response = self.send(tls, request).await?.map_err(|cause| cause.message)?;
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await?;
-        Ok(serde_json::from_slice(&body.to_bytes())?)
-    }
-
-    async fn send(
-        &self,
-        tls: Arc<ClientConfig>,
-        request: Request<Full<Bytes>>,
-    ) -> Result<Result<Response<Incoming>, Cause>, BoxError> {
-        Self::exchange(timeout(CONNECT_MAX, self.connect(tls)).await??, request).await
-    }
-
-    async fn exchange(
-        mut connection: http1::SendRequest<Full<Bytes>>,
-        request: Request<Full<Bytes>>,
-    ) -> Result<Result<Response<Incoming>, Cause>, BoxError> {
-        let response = connection.send_request(request).await?;
-        if response.status() == StatusCode::OK {
-            return Ok(Ok(response));
-        }
-        let body = Limited::new(response.into_body(), REJECTION_BYTES_MAX).collect().await?;
-        Ok(Err(serde_json::from_slice::<ErrorBody>(&body.to_bytes())?.error))
     }
 
     async fn connect(

@@ -1,17 +1,13 @@
 //! Sends a merchant's command to each site in turn, until its shard's leader responds.
 
-use super::{CALLER, CONNECT_MAX, Cause, Site, Sites};
+use super::{CALLER, Cause, Site, Sites};
 use crate::engine::RejectKind;
 use crate::problem::{NOT_FOUND, NOT_POSSIBLE, Problem, UNAUTHORISED};
-use axum::http::header::HOST;
 use axum::http::{Request, Response};
 use bytes::Bytes;
-use http_body_util::Full;
 use hyper::body::Incoming;
 use protocol::code::Code;
 use std::net::IpAddr;
-use std::sync::{Arc, PoisonError};
-use tokio::time::timeout;
 
 impl Sites {
     /// The command must be idempotent, because a site that fails may have executed it.
@@ -24,19 +20,11 @@ impl Sites {
         body: Bytes,
         may_have_run: &mut bool,
     ) -> Result<Response<Incoming>, Problem> {
-        let tls = Arc::clone(&self.tls.lock().unwrap_or_else(PoisonError::into_inner));
         for site in self.usable() {
-            let request =
-                Request::post(path).header(HOST, "admin").header(CALLER, caller.to_string());
-            let request =
-                request.body(Full::new(body.clone())).map_err(|_| Problem::of(Code::Internal))?;
+            let request = Request::post(path).header(CALLER, caller.to_string());
             let before = *may_have_run;
-            let exchange = async {
-                let connection = timeout(CONNECT_MAX, site.connect(Arc::clone(&tls))).await??;
-                *may_have_run = true;
-                Site::exchange(connection, request).await
-            };
-            match exchange.await {
+            let response = self.send(&site, request, body.clone(), may_have_run).await;
+            match response {
                 Ok(Ok(response)) => return Ok(response),
                 Ok(Err(cause)) => {
                     *may_have_run = before || cause.code == "no_answer";
