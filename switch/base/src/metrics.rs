@@ -10,6 +10,7 @@ pub mod books;
 pub mod contact;
 mod cpu;
 mod histogram;
+pub mod page;
 pub mod provider;
 pub mod reach;
 mod reading;
@@ -27,8 +28,12 @@ use crate::config::{Config, PerSite};
 use crate::engine::capacity::{Bottleneck, ChannelLoad};
 use crate::engine::input::{Evidence, Operation};
 use crate::engine::routing::SkipReason;
+use histogram::Scale;
+use page::{Series, exported};
+use prometheus_client::metrics::{counter::ConstCounter, gauge::ConstGauge};
 use protocol::code::{Code, OrderState, RefundState};
 use provider::ProviderState;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
@@ -42,9 +47,18 @@ impl Counter {
         self.0.fetch_add(n, Relaxed);
     }
 
+    /// Adopts a total that is counted elsewhere.
+    pub fn set(&self, total: u64) {
+        self.0.store(total, Relaxed);
+    }
+
     /// The count.
     pub fn value(&self) -> u64 {
         self.0.load(Relaxed)
+    }
+
+    fn series(&self) -> Series<ConstCounter> {
+        page::counter(self.value())
     }
 }
 
@@ -71,6 +85,10 @@ impl Gauge {
     /// The value.
     pub fn value(&self) -> u64 {
         self.0.load(Relaxed)
+    }
+
+    fn series(&self) -> Series<ConstGauge<u64>> {
+        page::gauge(self.value())
     }
 }
 
@@ -189,6 +207,10 @@ impl<const N: usize> Table<N> {
     pub fn values(&self) -> [u64; N] {
         self.0.each_ref().map(Counter::value)
     }
+
+    fn series(&self, label: &'static str, names: [&str; N]) -> Series<ConstCounter> {
+        page::by(label, names.into_iter().zip(&self.0)).each(Counter::series)
+    }
 }
 
 impl Table<{ Op::ALL.len() }> {
@@ -244,67 +266,70 @@ impl OutcomeCounters {
     }
 }
 
-/// A shard's current state, set by its worker.
-#[derive(Default)]
-pub struct ShardMetrics {
-    /// 1 when this site leads it.
-    pub leader: Gauge,
-    /// Raft term.
-    pub term: Gauge,
-    /// Highest committed index.
-    pub commit_index: Gauge,
-    /// Highest applied index.
-    pub applied_index: Gauge,
-    /// Times this site stood for election, since its start.
-    pub campaigns: Gauge,
-    /// Times this site became leader, since its start.
-    pub elections: Gauge,
-    /// Leadership transfers that this site started, since its start.
-    pub transfers: Gauge,
-    /// Payments.
-    pub orders: Gauge,
-    /// Payments in memory.
-    pub in_memory: Gauge,
-    /// The limit on payments in memory.
-    pub orders_max: Gauge,
-    /// Payments without a final state.
-    pub open: Gauge,
-    /// Payments in doubt.
-    pub in_doubt: Gauge,
-    /// Payments in doubt that merely wait for their payer, or for a delayed charge to execute.
-    pub unpaid: Gauge,
-    /// Those of `unpaid` that wait for a delayed charge.
-    pub delayed: Gauge,
-    /// Payments and refunds that wait for an operator.
-    pub manual: Gauge,
-    /// Refunds that cannot go on without a person; only at the leader.
-    pub stuck_refunds: Gauge,
-    /// Bulk work that waits for its turn; only at the leader.
-    pub backlog: Gauge,
-    /// The age of the oldest work in the backlog, in seconds.
-    pub backlog_age_s: Gauge,
-    /// The number of channels whose backlog has waited too long.
-    pub backlog_overdue: Gauge,
-    /// Requests waiting for an outcome.
-    pub waiters: Gauge,
-    /// Undelivered events.
-    pub outbox: Gauge,
-    /// The limit on undelivered events.
-    pub outbox_max: Gauge,
-    /// The age of the oldest undelivered event, seconds.
-    pub outbox_age_s: Gauge,
-    /// Undelivered events that no subscriber may receive.
-    pub events_unsubscribed: Gauge,
-    /// Events that were given up.
-    pub events_given_up: Gauge,
-    /// Last block that its newest checkpoint covers.
-    pub checkpoint_index: Gauge,
-    /// Seconds since the state of its newest checkpoint.
-    pub checkpoint_age_s: Gauge,
-    /// Milliseconds that its newest checkpoint took.
-    pub checkpoint_ms: Gauge,
-    /// Sites that need blocks which the leader's log no longer holds.
-    pub beyond_log: Gauge,
+exported! {
+    /// A shard's current state, set by its worker.
+    pub struct ShardMetrics {
+        /// 1 if this site leads the shard.
+        pub leader: Gauge => "shard_leader",
+        /// Raft term.
+        pub term: Gauge => "shard_term",
+        /// Last committed Raft index.
+        pub commit_index: Gauge => "shard_commit_index",
+        /// Last applied Raft index.
+        pub applied_index: Gauge => "shard_applied_index",
+        /// Leader elections that this site started.
+        pub campaigns: Gauge => "shard_campaigns",
+        /// Leader elections that this site won.
+        pub elections: Gauge => "shard_elections",
+        /// Leadership transfers that this site started.
+        pub transfers: Gauge => "shard_transfers",
+        /// Payments recorded in the shard.
+        pub orders: Gauge => "orders",
+        /// Payments in memory, plus 1 per 300 tag bytes.
+        pub in_memory: Gauge => "orders_in_memory",
+        /// Limit on payments in memory.
+        pub orders_max: Gauge => "orders_max",
+        /// Payments without a final state.
+        pub open: Gauge => "orders_open",
+        /// Payments and refunds with no result yet.
+        pub in_doubt: Gauge => "orders_in_doubt",
+        /// Orders in doubt that await a payer or a delay.
+        pub unpaid: Gauge => "orders_unpaid",
+        /// Unpaid orders whose delayed charge waits.
+        pub delayed: Gauge => "orders_delayed",
+        /// Payments and refunds needing a manual decision.
+        pub manual: Gauge => "orders_manual",
+        /// Refunds blocked at the provider.
+        /// Only the leader counts them.
+        pub stuck_refunds: Gauge => "refunds_stuck",
+        /// Polls, closes, refunds and shares awaiting their turn.
+        /// Only the leader counts them.
+        pub backlog: Gauge => "backlog",
+        /// Longest wait in the backlog.
+        pub backlog_age_s: Gauge => "backlog_age_seconds",
+        /// Channels whose backlog is too old.
+        pub backlog_overdue: Gauge => "backlog_overdue",
+        /// Requests waiting for a payment or refund result.
+        pub waiters: Gauge => "waiters",
+        /// Undelivered events.
+        pub outbox: Gauge => "outbox_events",
+        /// Limit on undelivered events.
+        pub outbox_max: Gauge => "outbox_events_max",
+        /// Age of the oldest undelivered event.
+        pub outbox_age_s: Gauge => "outbox_age_seconds",
+        /// Events without a subscriber.
+        pub events_unsubscribed: Gauge => "events_unsubscribed",
+        /// Undelivered events no longer retried.
+        pub events_given_up: Gauge => "events_given_up",
+        /// Raft index of the last checkpoint.
+        pub checkpoint_index: Gauge => "checkpoint_index",
+        /// Age of the last checkpoint.
+        pub checkpoint_age_s: Gauge => "checkpoint_age_seconds",
+        /// Duration of the last checkpoint.
+        pub checkpoint_ms: Gauge => "checkpoint_milliseconds",
+        /// Lagging sites that need a snapshot.
+        pub beyond_log: Gauge => "shard_beyond_log",
+    }
 }
 
 /// How an attempt at a channel ends: `void` is one that charged nothing, without a decline.
@@ -312,66 +337,72 @@ pub const OUTCOMES: [&str; 3] = ["approved", "declined", "void"];
 /// What can be the first to report that an offer is paid. A refresh is a query for a caller.
 pub const FOUND_BY: [&str; 3] = ["callback", "poll", "refresh"];
 
-/// The metrics of a channel and its link, the connection to its provider.
-pub struct ChannelMetrics {
-    /// The channel's name, used as a label.
-    pub name: String,
-    /// 1 while the channel can take requests.
-    pub up: Gauge,
-    /// Identifies a native channel's newest connection; 0 if there was none. Not exported.
-    pub tls_binding: Gauge,
-    /// The highest failure rate that its link reports, in percent.
-    pub failing: Gauge,
-    /// 1 while its provider or vault responds to no probe of the cluster.
-    pub silent: Gauge,
-    /// 1 while the log records another provider under this channel's ID.
-    pub id_conflict: Gauge,
-    /// 1 if no route names the channel, and shards led here have nothing open on it.
-    pub unused: Gauge,
-    /// 1 during a maintenance window.
-    pub maintenance: Gauge,
-    /// 1 while its restore window blocks payments in shards led here.
-    pub blocking: Gauge,
-    /// The former accounts whose failing queries block payments there, each with one merchant.
-    pub failing_accounts: std::sync::Mutex<std::collections::BTreeMap<String, String>>,
-    /// Operations that await a response.
-    pub in_flight: Gauge,
-    /// The limit on those operations, over all shards.
-    pub in_flight_max: Gauge,
-    /// Requests sent.
-    pub sent: Counter,
-    /// Responses received.
-    pub responses: Counter,
-    /// Operations without a response by their deadline.
-    pub timeouts: Counter,
-    /// Offers that were paid in shards led here, by [`FOUND_BY`].
-    pub found_by: Table<{ FOUND_BY.len() }>,
-    /// 1 if its provider should send a callback for every paid offer.
-    pub expects_callbacks: Gauge,
-    /// Operations lost with their connection.
-    pub lost: Counter,
-    /// Operations proven not sent, except queries.
-    pub not_sent: Counter,
-    /// 1 if a needed account has no keys.
-    pub account_missing: Gauge,
-    /// The accounts without keys, at most one for each shard.
-    pub missing_accounts: std::sync::Mutex<Vec<String>>,
-    /// 1 if the provider's responses are rejected only because of their timestamps.
-    pub clock_off: Gauge,
-    /// Responses that could not be parsed or matched.
-    pub unmatched: Counter,
-    /// Attempts that ended in shards led here, by [`OUTCOMES`].
-    pub outcomes: Table<{ OUTCOMES.len() }>,
-    /// Payments that skipped this channel in shards led here, by [`SkipReason::NAMES`].
-    pub skipped: Table<{ SkipReason::NAMES.len() }>,
-    /// How much of its closest capacity limit is in use.
-    pub load_percent: Gauge,
-    /// 1 while it rejects new payments for lack of capacity.
-    pub full: Gauge,
-    /// New payments that it could not carry, by [`Bottleneck::NAMES`].
-    pub over_capacity: [Gauge; Bottleneck::NAMES.len()],
-    /// What the channel's link knows about the provider.
-    pub provider: Arc<ProviderState>,
+exported! {
+    /// The metrics of a channel and its link, the connection to its provider.
+    pub struct ChannelMetrics {
+        /// The channel's name, used as a label.
+        pub name: String,
+        /// 1 if the channel can take requests.
+        pub up: Gauge => "channel_up",
+        /// Identifies a native channel's newest connection; 0 if there was none. Not exported.
+        pub tls_binding: Gauge,
+        /// The highest failure rate that its link reports, in percent.
+        pub failing: Gauge,
+        /// 1 while its provider or vault responds to no probe of the cluster.
+        pub silent: Gauge,
+        /// 1 if the channel's ID conflicts with stored data.
+        pub id_conflict: Gauge => "channel_misfit",
+        /// 1 if no route, open payment or refund uses the channel, or it has no account.
+        pub unused: Gauge => "channel_unused",
+        /// 1 during a maintenance window.
+        pub maintenance: Gauge => "channel_maintenance",
+        /// 1 if its restore window blocks payments.
+        /// It covers only the shards led here.
+        pub blocking: Gauge => "channel_blocking",
+        /// The former accounts whose failing queries block payments, each with one merchant.
+        pub failing_accounts: Mutex<BTreeMap<String, String>>,
+        /// Requests awaiting the provider's response.
+        pub in_flight: Gauge => "channel_in_flight",
+        /// Limit on requests in flight to the provider.
+        /// It covers all shards.
+        pub in_flight_max: Gauge => "channel_in_flight_max",
+        /// Requests sent to the provider.
+        pub sent: Counter => "channel_sent",
+        /// Responses received from the provider.
+        pub responses: Counter => "channel_answered",
+        /// Provider requests that timed out.
+        pub timeouts: Counter => "channel_timeouts",
+        /// Paid orders, by what reported the payment first.
+        pub found_by: Table<{ FOUND_BY.len() }> => "channel_paid_offers" with("found_by", FOUND_BY),
+        /// 1 if paid orders should cause callbacks.
+        pub expects_callbacks: Gauge => "channel_expects_callbacks",
+        /// Requests whose connection closed before the response.
+        pub lost: Counter => "channel_lost",
+        /// Requests, except queries, that could not be sent to the provider.
+        pub not_sent: Counter => "channel_not_sent",
+        /// 1 if a provider account in use has no keys, or rejected keys stop most traffic.
+        pub account_missing: Gauge => "channel_account_missing",
+        /// The accounts without keys, at most one for each shard.
+        pub missing_accounts: Mutex<Vec<String>>,
+        /// 1 if the provider's timestamps disagree with our clock.
+        pub clock_off: Gauge => "channel_clock_off",
+        /// Responses that were malformed or matched no request.
+        pub unmatched: Counter => "channel_unmatched",
+        /// Payment attempts that this site completed, by outcome.
+        pub outcomes: Table<{ OUTCOMES.len() }> => "channel_outcomes" with("outcome", OUTCOMES),
+        /// Payments for which this site's routing skipped the channel.
+        pub skipped: Table<{ SkipReason::NAMES.len() }>
+            => "route_passed" with("why", SkipReason::NAMES),
+        /// Usage of the channel's closest capacity limit.
+        pub load_percent: Gauge => "channel_load_percent",
+        /// 1 if the channel has lacked capacity in the last 10 s.
+        pub full: Gauge => "channel_full",
+        /// New payments that the channel could not carry, by limit.
+        pub over_capacity: Table<{ Bottleneck::NAMES.len() }>
+            => "channel_over_capacity" with("limit", Bottleneck::NAMES),
+        /// What the channel's link knows about the provider.
+        pub provider: Arc<ProviderState>,
+    }
 }
 
 impl ChannelMetrics {
@@ -385,7 +416,7 @@ impl ChannelMetrics {
         self.load_percent.set(load.map_or(0, |it| it.percent.into()));
         self.full.set(load.is_some_and(|it| it.is_full).into());
         let rejected = load.into_iter().flat_map(|it| it.rejected);
-        self.over_capacity.iter().zip(rejected).for_each(|(total, count)| total.set(count));
+        self.over_capacity.0.iter().zip(rejected).for_each(|(total, count)| total.set(count));
     }
 
     /// Counts the outcome of a request. An unsent query is merely repeated, and fails no payment.
@@ -412,236 +443,244 @@ pub struct CertificateExpiry {
     pub ca: Option<i64>,
 }
 
-/// The metrics of the connections to and from a peer site.
-#[derive(Default)]
-pub struct PeerMetrics {
-    /// 1 while our connection to the peer is up.
-    pub up: Gauge,
-    /// 1 while its connection to us is up.
-    pub inbound: Gauge,
-    /// 1 while the liveness connection, which detects the end of its process, is up.
-    pub liveness_up: Gauge,
-    /// When the peer's liveness connection last carried data, in monotonic microseconds.
-    pub heartbeat_us: Gauge,
-    /// 1 if our last direct connection attempt got a response, but failed.
-    pub rejected: Gauge,
-    /// Share of our connection's recent packets that were lost.
-    pub loss_percent: Gauge,
-    /// The direct connection's [`reach::LinkFault`] as an integer, or 0 if there is none.
-    pub fault: Gauge,
-    /// Smoothed round trip of our connection, microseconds.
-    pub round_trip_us: Gauge,
-    /// 1 while the round trip is too long for the configured time-outs.
-    pub too_far: Gauge,
-    /// The [`reach::LatencyCause`] as an integer.
-    pub latency_cause: Gauge,
-    /// Round trip of the liveness connection's last probe, microseconds, or 0 if unknown.
-    pub probe_us: Gauge,
-    /// The settings in which it differs from this site, a bit each.
-    pub differing_settings: Gauge,
-    /// 1 while it has failed repeatedly.
-    pub flapping: Gauge,
-    /// 1 while it runs although a forced quorum has removed it.
-    pub second_cluster: Gauge,
-    /// 1 while it holds a shard.
-    pub member: Gauge,
-    /// Distance of its clock from this site's, seconds.
-    pub clock_offset_s: Gauge,
-    /// Packets sent.
-    pub packets_sent: Counter,
-    /// Bytes sent.
-    pub bytes_sent: Counter,
-    /// Packets received.
-    pub packets_received: Counter,
-    /// Bytes received.
-    pub bytes_received: Counter,
-    /// Outgoing packets dropped because the connection was down or behind. Only grows.
-    pub dropped: Gauge,
-    /// Incoming packets dropped because the worker was behind.
-    pub dropped_received: Counter,
-    /// Gateways' requests forwarded to the peer.
-    pub forwarded: Counter,
-    /// Requests that the peer forwarded to this site.
-    pub forwarded_here: Counter,
-    /// Packets from the peer that could not be parsed.
-    pub malformed: Counter,
-    /// Indications that its process has ended.
-    pub gone: Counter,
+exported! {
+    /// The metrics of the connections to and from a peer site.
+    pub struct PeerMetrics {
+        /// 1 if the link to the peer site is up.
+        pub up: Gauge => "peer_up",
+        /// 1 if the link from the peer is up.
+        pub inbound: Gauge => "peer_inbound_up",
+        /// 1 if the TCP link that detects a peer's crash is up.
+        pub liveness_up: Gauge => "peer_watched",
+        /// When the peer's liveness connection last carried data, in monotonic microseconds.
+        pub heartbeat_us: Gauge,
+        /// 1 if our last direct connection attempt got a response, but failed.
+        pub rejected: Gauge,
+        /// Share of our connection's recent packets that were lost.
+        pub loss_percent: Gauge,
+        /// The direct connection's [`reach::LinkFault`] as an integer, or 0 if there is none.
+        pub fault: Gauge,
+        /// Smoothed round trip of our connection, microseconds.
+        pub round_trip_us: Gauge,
+        /// 1 if latency to the peer is too high.
+        pub too_far: Gauge => "peer_too_far",
+        /// The [`reach::LatencyCause`] as an integer.
+        pub latency_cause: Gauge,
+        /// Round trip of the liveness connection's last probe, microseconds, or 0 if unknown.
+        pub probe_us: Gauge,
+        /// The settings in which it differs from this site, a bit each.
+        pub differing_settings: Gauge,
+        /// 1 if the peer keeps failing and recovering.
+        pub flapping: Gauge => "peer_flapping",
+        /// 1 if the peer is running although a forced quorum has separated it from this site.
+        pub second_cluster: Gauge => "peer_second_cluster",
+        /// 1 if the peer is a cluster member.
+        pub member: Gauge => "peer_member",
+        /// Clock skew between this site and the peer.
+        pub clock_offset_s: Gauge => "peer_clock_offset_seconds",
+        /// Packets sent to the peer.
+        pub packets_sent: Counter => "peer_packets_sent",
+        /// Bytes sent to the peer.
+        pub bytes_sent: Counter => "peer_bytes_sent",
+        /// Packets received from the peer.
+        pub packets_received: Counter => "peer_packets_received",
+        /// Bytes received from the peer.
+        pub bytes_received: Counter => "peer_bytes_received",
+        /// Outgoing packets dropped: link down or congested.
+        pub dropped: Counter => "peer_dropped",
+        /// Incoming packets dropped: worker busy.
+        pub dropped_received: Counter => "peer_dropped_received",
+        /// Requests forwarded to the peer.
+        pub forwarded: Counter => "peer_forwarded",
+        /// Requests forwarded by the peer.
+        pub forwarded_here: Counter => "peer_forwarded_here",
+        /// Malformed packets from the peer.
+        pub malformed: Counter => "peer_malformed",
+        /// Detected exits of the peer's process.
+        pub gone: Counter => "peer_gone",
+    }
 }
 
-/// Everything a site measures.
-pub struct Metrics {
-    site: u16,
-    shards: Vec<ShardMetrics>,
-    channels: Vec<ChannelMetrics>,
-    /// By site; empty in a deployment of one.
-    peers: PerSite<PeerMetrics>,
-    /// This site's copy of the encrypted provider keys, from the worker to the links.
-    pub stored_keys: tokio::sync::watch::Sender<crate::engine::keys::KeyStore>,
-    /// 1 while the site takes new payments.
-    pub ready: Gauge,
-    /// Requests that wait for their shard to have a leader.
-    pub leaderless: Gauge,
-    /// Requests received, by operation.
-    pub requests: Table<{ Op::ALL.len() }>,
-    /// Replies sent, by operation.
-    pub replies: Table<{ Op::ALL.len() }>,
-    /// Replies by code, OK included; the metric shows the others.
-    pub rejections: CodeCounters,
-    /// Payment and refund states sent in responses.
-    pub outcomes: OutcomeCounters,
-    /// Retried requests whose response came from the log.
-    pub replayed: Counter,
-    /// Card payments whose token has the form of a card number.
-    pub card_like_tokens: Counter,
-    /// Merchants with no key that can be unwrapped.
-    pub merchants_locked_out: Gauge,
-    /// Events handed to subscribers, repetitions included.
-    pub events: Counter,
-    /// Alarms raised, by `AlarmKind` in its order of declaration.
-    pub alarms: Table<9>,
-    /// Records made durable.
-    pub records: Counter,
-    /// Batches made durable.
-    pub batches: Counter,
-    /// Bytes written to the log.
-    pub log_written_bytes: Counter,
-    /// Checkpoints made durable.
-    pub checkpoints: Counter,
-    /// How long checkpoints have been running or failing without a break, seconds.
-    pub checkpoint_busy_s: Gauge,
-    /// Checkpoints given up.
-    pub checkpoint_failures: Counter,
-    /// Checkpoint files that were set aside and not yet deleted.
-    pub checkpoints_damaged: Gauge,
-    /// Seconds since any site's last full backup, or else since the log was created.
-    pub backup_age_s: Gauge,
-    /// Seconds by which the continuous backup is behind; 0 without one.
-    pub backup_lag_s: Gauge,
-    /// The source of `backup_age_s` and `backup_lag_s`.
-    pub backups: Mutex<backups::Backups>,
-    /// 1 if the remote has lost backups of this site.
-    pub backup_lost: Gauge,
-    /// Lookups of payments that are no longer in memory.
-    pub history_reads: Counter,
-    /// History lookups that failed.
-    pub history_failures: Counter,
-    /// Merges of the history's tables that failed.
-    pub history_merge_failures: Counter,
-    /// Times that all of the history was read and found sound.
-    pub history_scrubs: Counter,
-    /// Memory of the history's filters and fences.
-    pub history_filter_bytes: Gauge,
-    /// Order IDs without a filter. Above 0, every new payment needs a disk read.
-    pub history_cold_keys: Gauge,
-    /// Keys that the history's due seals, merges and folds still have to write.
-    pub history_merge_backlog_keys: Gauge,
-    /// Ended epochs of the history that wait to be sealed.
-    pub history_unsealed_epochs: Gauge,
-    /// Tables of the history that a start opens.
-    pub history_tables: Gauge,
-    /// 1 once damage was found in the history.
-    pub history_damaged: Gauge,
-    /// Shards for which the history lacks payments.
-    pub history_incomplete: Gauge,
-    /// Seconds since a restore whose window is still open, or 0 if there is none.
-    pub restore_window_age_s: Gauge,
-    /// The charges in a restore's list that no merchant was notified of.
-    pub unclaimed_charges: Gauge,
-    /// The days whose bills need a person.
-    pub bills: bills::BillMetrics,
-    /// Snapshots that reached another site.
-    pub snapshots_sent: Counter,
-    /// Snapshots from other sites that this one installed.
-    pub snapshots_installed: Counter,
-    /// Snapshot transfers that either side abandoned.
-    pub snapshot_failures: Counter,
-    /// Bytes of the log's segments on disk.
-    pub log_bytes: Gauge,
-    /// Segment files.
-    pub log_segments: Gauge,
-    /// Free bytes of the log's file system.
-    pub disk_free_bytes: Gauge,
-    /// Free bytes below which no new payment is admitted.
-    pub disk_free_bytes_min: Gauge,
-    /// 1 while no new payment is admitted for lack of disk space.
-    pub disk_full: Gauge,
-    /// 1 while log writes are repeatedly slow.
-    pub disk_slow: Gauge,
-    /// This site and the other members.
-    pub sites: Mutex<Vec<reach::SiteHealth>>,
-    /// Gateway connections.
-    pub connections: Gauge,
-    /// Gateway connections from other machines.
-    pub remote_connections: Gauge,
-    /// 1 while gateways reach other sites, but not this one.
-    pub gateways_missing: Gauge,
-    /// 1 while this site awaits `member add`, or after its removal.
-    pub non_member: Gauge,
-    /// Members that lack a vote in any shard.
-    pub sites_without_vote: Gauge,
-    /// The limit on gateway connections.
-    pub connections_max: Gauge,
-    /// Gateway connections rejected.
-    pub connections_rejected: Counter,
-    /// Times that gateways were throttled.
-    pub throttles: Counter,
-    /// Certificates and keys read again.
-    pub tls_reloads: Counter,
-    /// Reloads that were rejected because a file was not usable.
-    pub tls_reloads_rejected: Counter,
-    /// What HTTP API servers report about their webhooks.
-    pub stalls: Stalls,
-    /// The books.
-    pub books: books::BooksMetrics,
-    /// The risk rules.
-    pub risk: risk::RiskMetrics,
-    /// The certificates that the site presents.
-    pub certificates: Mutex<Vec<CertificateExpiry>>,
-    /// The distance between the host's clock and the site's slewed clock, in seconds.
-    pub clock_offset_s: Gauge,
-    /// Limits that are used up.
-    pub limits_reached: Gauge,
-    /// A description of the limit that was reached last.
-    pub limit_reached_last: Mutex<String>,
-    /// 1 while idle cores are kept awake.
-    pub cores_awake: Gauge,
-    /// Packets from other sites that could not be understood.
-    pub packets_rejected: Counter,
-    /// Log messages that were lost. Only grows.
-    pub messages_dropped: Gauge,
-    /// Handshakes in progress.
-    pub handshakes: Gauge,
-    /// Batches in the worker's inbox.
-    pub inbox_batches: Gauge,
-    /// Resident memory of the process; 0 if the kernel does not report it.
-    pub resident_memory_bytes: Gauge,
-    /// CPU times. Only scrapes take this lock.
-    cpu: Mutex<cpu::CpuTimes>,
-    /// Outstanding requests of all gateway connections.
-    pub in_flight: Gauge,
-    /// Requests that wait for the worker or its log.
-    pub waiting: Gauge,
-    /// The limit on waiting requests, above which new ones are rejected.
-    pub waiting_max: Gauge,
-    /// From a request's reception until the worker takes it.
-    pub queue_delay: Histogram,
-    /// From the decision to admit a pay to its durable BEGIN, one payment in 16.
-    pub begin_durable: Histogram,
-    /// From sending a request to the provider's response.
-    pub channel_round_trip: Histogram,
-    /// From the deciding evidence to its durable outcome, one payment in 16.
-    pub end_durable: Histogram,
-    /// From reception to the reply, for payments that waited for their outcome.
-    pub total: Histogram,
-    /// Write and fdatasync of one batch.
-    pub fsync: Histogram,
-    /// The time that one turn of the worker spends on a checkpoint.
-    pub checkpoint_slice: Histogram,
-    /// Records per batch.
-    pub batch_records: Histogram,
-    /// Bytes per batch.
-    pub batch_bytes: Histogram,
+exported! {
+    /// Everything a site measures.
+    pub struct Metrics {
+        /// This site's ID.
+        site: u16,
+        /// By shard.
+        shards: Vec<ShardMetrics>,
+        /// In the order of their IDs.
+        channels: Vec<ChannelMetrics>,
+        /// By site; empty in a deployment of one.
+        peers: PerSite<PeerMetrics>,
+        /// This site's copy of the encrypted provider keys, from the worker to the links.
+        pub stored_keys: tokio::sync::watch::Sender<crate::engine::keys::KeyStore>,
+        /// 1 if the site accepts new payments.
+        pub ready: Gauge => "ready",
+        /// Requests that wait for their shard to have a leader.
+        pub leaderless: Gauge,
+        /// Requests received.
+        pub requests: Table<{ Op::ALL.len() }> => "requests" with("op", Op::ALL.map(Op::name)),
+        /// Responses sent.
+        pub replies: Table<{ Op::ALL.len() }> => "replies" with("op", Op::ALL.map(Op::name)),
+        /// Replies by code, OK included; the metric shows the others.
+        pub rejections: CodeCounters,
+        /// Payment and refund states sent in responses.
+        pub outcomes: OutcomeCounters,
+        /// Retries that got the stored result.
+        pub replayed: Counter => "replayed",
+        /// Card payments whose token looks like a card number.
+        pub card_like_tokens: Counter => "card_like_tokens",
+        /// Merchants whose keys, webhook or Alipay tokens cannot be decrypted.
+        pub merchants_locked_out: Gauge => "merchants_locked_out",
+        /// Events sent to subscribers.
+        /// Repetitions are included.
+        pub events: Counter => "events",
+        /// Alarms raised, by `AlarmKind` in its order of declaration.
+        pub alarms: Table<9>,
+        /// Log records synced to disk.
+        pub records: Counter => "log_records",
+        /// Log batches synced to disk.
+        pub batches: Counter => "log_batches",
+        /// Bytes written to the log.
+        pub log_written_bytes: Counter => "log_written_bytes",
+        /// Checkpoints synced to disk.
+        pub checkpoints: Counter => "checkpoints",
+        /// Seconds since checkpointing was last idle. Grows while it fails or lags.
+        pub checkpoint_busy_s: Gauge => "checkpoint_busy_seconds",
+        /// Checkpoints that failed because of a full disk or a write error.
+        pub checkpoint_failures: Counter => "checkpoint_failures",
+        /// Corrupt or unreadable checkpoint files in quarantine.
+        pub checkpoints_damaged: Gauge => "checkpoints_damaged",
+        /// Time since any site's last full backup, or else since the log was created.
+        pub backup_age_s: Gauge => "backup_age_seconds",
+        /// How far the newest continuous backup of any site is behind; 0 without one.
+        pub backup_lag_s: Gauge => "backup_lag_seconds",
+        /// The source of `backup_age_s` and `backup_lag_s`.
+        pub backups: Mutex<backups::Backups>,
+        /// 1 if the off-site storage has lost backups of this site.
+        pub backup_lost: Gauge => "backup_lost",
+        /// Lookups of final payments in the on-disk history.
+        pub history_reads: Counter => "history_reads",
+        /// History lookups that failed.
+        pub history_failures: Counter => "history_failures",
+        /// History compactions that failed: full disk, write error or corruption.
+        pub history_merge_failures: Counter => "history_merge_failures",
+        /// Full scans of the history that found no corruption.
+        pub history_scrubs: Counter => "history_scrubs",
+        /// Memory used by the history's lookup filters and indexes.
+        pub history_filter_bytes: Gauge => "history_filter_bytes",
+        /// Order IDs not in a memory filter. Above 0, each new payment reads the disk.
+        pub history_cold_keys: Gauge => "history_cold_keys",
+        /// Keys that pending history compactions still have to write.
+        pub history_merge_backlog_keys: Gauge => "history_merge_backlog_keys",
+        /// Finished periods (epochs) of the history that await compaction.
+        pub history_unsealed_epochs: Gauge => "history_unsealed_epochs",
+        /// History table files that the site must open at startup.
+        pub history_tables: Gauge => "history_tables",
+        /// 1 if the history is corrupt.
+        pub history_damaged: Gauge => "history_damaged",
+        /// Shards whose past payments must still be copied from other sites.
+        pub history_incomplete: Gauge => "history_incomplete_shards",
+        /// Age of an unfinished restore, or 0 if there is none.
+        pub restore_window_age_s: Gauge => "restore_window_age_seconds",
+        /// Charges that a restore has lost, and that no merchant was told about.
+        pub unclaimed_charges: Gauge => "unclaimed_charges",
+        /// The days whose bills need a person.
+        pub bills: bills::BillMetrics,
+        /// Snapshots sent to sites that were too far behind to catch up from the log.
+        pub snapshots_sent: Counter => "snapshots_sent",
+        /// Snapshots received from other sites and installed.
+        pub snapshots_installed: Counter => "snapshots_installed",
+        /// Snapshot transfers between sites that failed. They are retried.
+        pub snapshot_failures: Counter => "snapshot_failures",
+        /// Total size of the log's segment files.
+        pub log_bytes: Gauge => "log_bytes",
+        /// Segment files of the log.
+        pub log_segments: Gauge => "log_segments",
+        /// Free space on the log's file system.
+        pub disk_free_bytes: Gauge => "disk_free_bytes",
+        /// Free space below which new payments are rejected.
+        pub disk_free_bytes_min: Gauge => "disk_free_bytes_min",
+        /// 1 if disk space is too low to accept new payments.
+        pub disk_full: Gauge => "disk_full",
+        /// 1 if log writes repeatedly take over 250 ms.
+        pub disk_slow: Gauge => "disk_slow",
+        /// This site and the other members.
+        pub sites: Mutex<Vec<reach::SiteHealth>>,
+        /// Open gateway connections.
+        pub connections: Gauge => "connections",
+        /// Gateway connections from other machines.
+        pub remote_connections: Gauge,
+        /// 1 while gateways reach other sites, but not this one.
+        pub gateways_missing: Gauge,
+        /// 1 if this site has not been added to the cluster yet, or was removed.
+        pub non_member: Gauge => "non_member",
+        /// Members that copy the log but lack a vote in at least one shard.
+        pub sites_without_vote: Gauge => "sites_without_vote",
+        /// Limit on gateway connections.
+        pub connections_max: Gauge => "connections_max",
+        /// Gateway connections rejected.
+        pub connections_rejected: Counter => "connections_refused",
+        /// Throttle signals sent to gateways; ten per second during overload.
+        pub throttles: Counter => "throttles",
+        /// Certificates and keys read again.
+        pub tls_reloads: Counter,
+        /// Reloads that were rejected because a file was not usable.
+        pub tls_reloads_rejected: Counter,
+        /// What HTTP API servers report about their webhooks.
+        pub stalls: Stalls,
+        /// The books.
+        pub books: books::BooksMetrics,
+        /// The risk rules.
+        pub risk: risk::RiskMetrics,
+        /// The certificates that the site presents.
+        pub certificates: Mutex<Vec<CertificateExpiry>>,
+        /// Offset between the host clock and the site's clock, which follows it gradually.
+        pub clock_offset_s: Gauge => "clock_offset_seconds",
+        /// Capacity limits currently reached.
+        pub limits_reached: Gauge => "limits_reached",
+        /// A description of the limit that was reached last.
+        pub limit_reached_last: Mutex<String>,
+        /// 1 if idle CPU cores are kept awake.
+        pub cores_awake: Gauge => "cores_awake",
+        /// Invalid replication packets received from other sites.
+        pub packets_rejected: Counter => "replica_packets_refused",
+        /// Log messages dropped because their reader was slow or the disk was full.
+        pub messages_dropped: Counter => "messages_dropped",
+        /// Gateway handshakes in progress.
+        pub handshakes: Gauge => "handshakes",
+        /// Batches queued for the worker thread.
+        pub inbox_batches: Gauge => "inbox_batches",
+        /// Resident memory.
+        /// It is 0 if the kernel does not report it.
+        pub resident_memory_bytes: Gauge => "resident_memory_bytes",
+        /// CPU times. Only scrapes take this lock.
+        cpu: Mutex<cpu::CpuTimes>,
+        /// Gateway requests awaiting a response.
+        pub in_flight: Gauge => "in_flight",
+        /// Requests queued for the worker thread or a log write.
+        pub waiting: Gauge => "waiting",
+        /// Limit on queued requests, above which new ones are rejected.
+        pub waiting_max: Gauge => "waiting_max",
+        /// Time from receiving a request until the worker thread starts on it.
+        pub queue_delay: Histogram => "queue_delay_seconds" with(Scale::Time),
+        /// Time to commit a new payment to the log. Samples 1 payment in 16.
+        pub begin_durable: Histogram => "begin_durable_seconds" with(Scale::Time),
+        /// Time from sending a request to a provider until its response.
+        pub channel_round_trip: Histogram => "channel_round_trip_seconds" with(Scale::Time),
+        /// Time to commit a payment's result to the log. Samples 1 payment in 16.
+        pub end_durable: Histogram => "end_durable_seconds" with(Scale::Time),
+        /// Latency of payment requests that wait for the result, provider included.
+        pub total: Histogram => "total_seconds" with(Scale::Time),
+        /// Time to write and sync one log batch.
+        pub fsync: Histogram => "fsync_seconds" with(Scale::Time),
+        /// Time that the worker thread spends on one step of a checkpoint.
+        pub checkpoint_slice: Histogram => "checkpoint_slice_seconds" with(Scale::Time),
+        /// Records per log batch.
+        pub batch_records: Histogram => "batch_records" with(Scale::Size),
+        /// Bytes per log batch.
+        pub batch_bytes: Histogram => "batch_bytes" with(Scale::Size),
+    }
 }
 
 impl Metrics {
@@ -669,95 +708,12 @@ impl Metrics {
 
     /// Creates zeroed metrics for `shards` shards, and for `channels` with IDs from 1.
     pub fn sized(site: u16, shards: u16, channels: impl IntoIterator<Item = String>) -> Self {
-        let channels = channels.into_iter().map(ChannelMetrics::new).collect();
+        let channel = |name| ChannelMetrics { name, ..ChannelMetrics::default() };
         Self {
             site,
             shards: (0..shards).map(|_| ShardMetrics::default()).collect(),
-            channels,
-            peers: PerSite::default(),
-            stored_keys: tokio::sync::watch::Sender::new(Default::default()),
-            ready: Gauge::default(),
-            leaderless: Gauge::default(),
-            requests: Table::default(),
-            replies: Table::default(),
-            rejections: CodeCounters::default(),
-            outcomes: OutcomeCounters::default(),
-            replayed: Counter::default(),
-            card_like_tokens: Counter::default(),
-            merchants_locked_out: Gauge::default(),
-            events: Counter::default(),
-            alarms: Table::default(),
-            records: Counter::default(),
-            batches: Counter::default(),
-            log_written_bytes: Counter::default(),
-            checkpoints: Counter::default(),
-            checkpoint_busy_s: Gauge::default(),
-            checkpoint_failures: Counter::default(),
-            checkpoints_damaged: Gauge::default(),
-            backup_age_s: Gauge::default(),
-            backup_lag_s: Gauge::default(),
-            backups: Mutex::default(),
-            backup_lost: Gauge::default(),
-            history_reads: Counter::default(),
-            history_failures: Counter::default(),
-            history_merge_failures: Counter::default(),
-            history_scrubs: Counter::default(),
-            history_filter_bytes: Gauge::default(),
-            history_cold_keys: Gauge::default(),
-            history_merge_backlog_keys: Gauge::default(),
-            history_unsealed_epochs: Gauge::default(),
-            history_tables: Gauge::default(),
-            history_damaged: Gauge::default(),
-            history_incomplete: Gauge::default(),
-            restore_window_age_s: Gauge::default(),
-            unclaimed_charges: Gauge::default(),
-            bills: bills::BillMetrics::default(),
-            snapshots_sent: Counter::default(),
-            snapshots_installed: Counter::default(),
-            snapshot_failures: Counter::default(),
-            log_bytes: Gauge::default(),
-            log_segments: Gauge::default(),
-            disk_free_bytes: Gauge::default(),
-            disk_free_bytes_min: Gauge::default(),
-            disk_full: Gauge::default(),
-            disk_slow: Gauge::default(),
-            sites: Mutex::default(),
-            connections: Gauge::default(),
-            remote_connections: Gauge::default(),
-            gateways_missing: Gauge::default(),
-            non_member: Gauge::default(),
-            sites_without_vote: Gauge::default(),
-            connections_max: Gauge::default(),
-            connections_rejected: Counter::default(),
-            throttles: Counter::default(),
-            packets_rejected: Counter::default(),
-            messages_dropped: Gauge::default(),
-            tls_reloads: Counter::default(),
-            tls_reloads_rejected: Counter::default(),
-            stalls: Stalls::default(),
-            books: books::BooksMetrics::default(),
-            risk: risk::RiskMetrics::default(),
-            certificates: Mutex::default(),
-            clock_offset_s: Gauge::default(),
-            limits_reached: Gauge::default(),
-            limit_reached_last: Mutex::default(),
-            cores_awake: Gauge::default(),
-            handshakes: Gauge::default(),
-            inbox_batches: Gauge::default(),
-            resident_memory_bytes: Gauge::default(),
-            cpu: Mutex::default(),
-            in_flight: Gauge::default(),
-            waiting: Gauge::default(),
-            waiting_max: Gauge::default(),
-            queue_delay: Histogram::default(),
-            begin_durable: Histogram::default(),
-            channel_round_trip: Histogram::default(),
-            end_durable: Histogram::default(),
-            total: Histogram::default(),
-            fsync: Histogram::default(),
-            checkpoint_slice: Histogram::default(),
-            batch_records: Histogram::default(),
-            batch_bytes: Histogram::default(),
+            channels: channels.into_iter().map(channel).collect(),
+            ..Self::default()
         }
     }
 
@@ -808,47 +764,9 @@ impl Metrics {
     pub fn alarm(&self, kind: crate::engine::output::AlarmKind) -> &Counter {
         &self.alarms.0[kind as usize]
     }
-}
 
-impl Metrics {
     /// The channels, in the order of their IDs.
     pub fn channels(&self) -> &[ChannelMetrics] {
         &self.channels
-    }
-}
-
-impl ChannelMetrics {
-    fn new(name: String) -> Self {
-        Self {
-            name,
-            up: Gauge::default(),
-            tls_binding: Gauge::default(),
-            failing: Gauge::default(),
-            silent: Gauge::default(),
-            id_conflict: Gauge::default(),
-            unused: Gauge::default(),
-            maintenance: Gauge::default(),
-            blocking: Gauge::default(),
-            failing_accounts: Default::default(),
-            in_flight: Gauge::default(),
-            in_flight_max: Gauge::default(),
-            sent: Counter::default(),
-            responses: Counter::default(),
-            timeouts: Counter::default(),
-            found_by: Table::default(),
-            expects_callbacks: Gauge::default(),
-            lost: Counter::default(),
-            not_sent: Counter::default(),
-            account_missing: Gauge::default(),
-            missing_accounts: Default::default(),
-            clock_off: Gauge::default(),
-            unmatched: Counter::default(),
-            outcomes: Table::default(),
-            skipped: Table::default(),
-            load_percent: Gauge::default(),
-            full: Gauge::default(),
-            over_capacity: Default::default(),
-            provider: Arc::default(),
-        }
     }
 }

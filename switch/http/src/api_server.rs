@@ -11,8 +11,8 @@ use super::webhooks::{Targets, Webhooks};
 use crate::config::http::HttpConfig;
 use crate::engine::merchant::AddressRange;
 use crate::metrics::Counter;
+use crate::metrics::page::{Page, by, counter, flag, gauge};
 use crate::tls::Certificate;
-use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -100,47 +100,39 @@ impl ApiServer {
         }
     }
 
-    pub(super) fn render_metrics(&self) -> String {
-        let mut text = self.metrics.render();
-        self.webhooks.render(&mut text);
-        // Writing to a String cannot fail.
-        let mut sample = |name: &str, kind: &str, help: &str, value: u64| {
-            let name = format!("payswitch_http_{name}");
-            let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}");
-        };
-        for (name, help, value) in [
-            ("sites_up", "Sites that the HTTP API server is connected to.", self.client.sites_up()),
-            (
-                "held",
-                "Long-polling requests that are waiting for a final state.",
-                self.held_requests.count(),
-            ),
-            ("connections", "Open client connections.", self.slots.in_use()),
-            ("connections_max", "The limit on client connections.", self.slots.total),
-        ] {
-            sample(name, "gauge", help, value as u64);
-        }
+    /// Returns the metrics as Prometheus text. A server inside a site adds the label `site`.
+    pub(super) fn render_metrics(&self, site: Option<u16>) -> String {
+        let (mut page, mut text) = (Page::new("payswitch_http", site), String::new());
+        self.metrics.export(&mut page);
+        self.webhooks.export(&mut page);
+        self.export(&mut page);
+        page.write(&mut text);
+        text
+    }
+
+    fn export(&self, page: &mut Page) {
+        let help = "Sites that the HTTP API server is connected to.";
+        page.add("sites_up", help, gauge(self.client.sites_up()));
+        let help = "Long-polling requests that are waiting for a final state.";
+        page.add("held", help, gauge(self.held_requests.count()));
+        page.add("connections", "Open client connections.", gauge(self.slots.in_use()));
+        page.add("connections_max", "The limit on client connections.", gauge(self.slots.total));
         let help = "Connections that were closed at the limit.";
-        sample("connections_refused_total", "counter", help, self.slots.rejected());
+        page.add("connections_refused", help, counter(self.slots.rejected()));
         let help = "Payments that the server rejected itself, because it was overloaded.";
-        sample("shed_total", "counter", help, self.shed.value());
+        page.add("shed", help, counter(self.shed.value()));
         if let Some(checkout) = &self.checkout {
             let help = "Open connections of payers.";
-            sample("checkout_connections", "gauge", help, checkout.slots.in_use() as u64);
+            page.add("checkout_connections", help, gauge(checkout.slots.in_use()));
             let help = "Requests and connections of payers that were rejected at a limit.";
             let limited = checkout.limited.load(Relaxed) + checkout.slots.rejected();
-            sample("checkout_limited_total", "counter", help, limited);
+            page.add("checkout_limited", help, counter(limited));
         }
         let help = "1 if WeChat rejects the checkout's own AppSecret.";
         let is_rejected = self.checkout.as_ref().is_some_and(|it| it.is_secret_rejected());
-        sample("checkout_secret_rejected", "gauge", help, is_rejected.into());
-        let name = "payswitch_http_certificate_end_timestamp_seconds";
-        let _ = write!(text, "# HELP {name} Certificate expiry time.\n# TYPE {name} gauge\n");
-        for certificate in &*self.certificates.lock().unwrap_or_else(PoisonError::into_inner) {
-            if let Some(ends) = certificate.expiry {
-                let _ = writeln!(text, "{name}{{shown_to=\"{}\"}} {ends}", certificate.audience);
-            }
-        }
-        text
+        page.add("checkout_secret_rejected", help, flag(is_rejected));
+        let all = self.certificates.lock().unwrap_or_else(PoisonError::into_inner);
+        let ends = by("shown_to", all.iter().filter_map(|it| Some((&it.audience, it.expiry?))));
+        page.add("certificate_end_timestamp_seconds", "Certificate expiry time.", ends.each(gauge));
     }
 }

@@ -173,9 +173,7 @@ impl HttpMetrics {
     /// Appends the metrics as Prometheus text, with the label `site`.
     pub fn render(&self, site: u16, out: &mut String) {
         if let Some(server) = self.0.upgrade() {
-            out.extend(
-                server.render_metrics().lines().map(|line| request_metrics::with_site(line, site)),
-            );
+            out.push_str(&server.render_metrics(Some(site)));
         }
     }
 }

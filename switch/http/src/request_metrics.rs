@@ -1,7 +1,7 @@
-//! The HTTP API server's request metrics, as Prometheus text.
+//! The HTTP API server's request metrics.
 
+use crate::metrics::page::{Buckets, Page, Series, by, counter, gauge, histogram};
 use axum::http::StatusCode;
-use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -47,15 +47,9 @@ impl Latencies {
         self.sum_us.load(Ordering::Relaxed) as f64 / 1e6
     }
 
-    fn render(&self, name: &str, class: &str, text: &mut String) {
-        let bounds = BOUNDS_MS.iter().map(|bound_ms| (*bound_ms as f64 / 1e3).to_string());
-        let mut count = 0;
-        for (le, bucket) in bounds.chain(["+Inf".to_owned()]).zip(&self.buckets) {
-            count += bucket.load(Ordering::Relaxed);
-            let _ = writeln!(text, "{name}_bucket{{class=\"{class}\",le=\"{le}\"}} {count}");
-        }
-        let _ = writeln!(text, "{name}_sum{{class=\"{class}\"}} {}", self.sum_s());
-        let _ = writeln!(text, "{name}_count{{class=\"{class}\"}} {count}");
+    fn series(&self) -> Series<Buckets> {
+        let counts = self.buckets.iter().map(|count| count.load(Ordering::Relaxed));
+        histogram(BOUNDS_MS.map(|bound_ms| bound_ms as f64 / 1e3), counts, self.sum_s())
     }
 }
 
@@ -99,43 +93,22 @@ impl RequestMetrics {
         }
     }
 
-    pub(super) fn render(&self) -> String {
-        let mut text = String::new();
-        let mut all = 0;
-        // Writing to a String cannot fail.
-        let _ = writeln!(
-            text,
-            "# HELP payswitch_http_requests_total Completed requests, by HTTP status.\n\
-             # TYPE payswitch_http_requests_total counter"
-        );
-        for (status, count) in (100..).zip(&self.responses) {
-            let count = count.load(Ordering::Relaxed);
-            all += count;
-            if count > 0 || ALWAYS_REPORTED.contains(&status) {
-                let _ =
-                    writeln!(text, "payswitch_http_requests_total{{status=\"{status}\"}} {count}");
-            }
-        }
-        let name = "payswitch_http_latency_seconds";
+    pub(super) fn export(&self, page: &mut Page) {
+        let counts = self.responses.each_ref().map(|count| count.load(Ordering::Relaxed));
+        let statuses = (100_u16..)
+            .zip(counts)
+            .filter(|(status, n)| *n > 0 || ALWAYS_REPORTED.contains(status));
+        let help = "Completed requests, by HTTP status.";
+        page.add("requests", help, by("status", statuses).each(counter));
+        let classes = by("class", CLASSES.into_iter().zip(&self.latencies));
         let help = "Time from the request's headers to the response's headers, including the \
             provider's time.";
-        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} histogram");
-        for (class, latencies) in CLASSES.iter().zip(&self.latencies) {
-            latencies.render(name, class, &mut text);
-        }
+        page.add("latency_seconds", help, classes.each(Latencies::series));
         let sum_s: f64 = self.latencies.iter().map(Latencies::sum_s).sum();
-        let _ = writeln!(
-            text,
-            "# HELP payswitch_http_request_seconds Time from request headers to response.\n\
-             # TYPE payswitch_http_request_seconds summary\n\
-             payswitch_http_request_seconds_sum {sum_s}\n\
-             payswitch_http_request_seconds_count {all}\n\
-             # HELP payswitch_http_in_flight Requests in progress.\n\
-             # TYPE payswitch_http_in_flight gauge\n\
-             payswitch_http_in_flight {}",
-            self.in_flight.load(Ordering::Relaxed)
-        );
-        text
+        let all = histogram([], [counts.iter().sum::<u64>()], sum_s);
+        page.add("request_seconds", "Time from request headers to response.", all);
+        let in_flight = self.in_flight.load(Ordering::Relaxed);
+        page.add("in_flight", "Requests in progress.", gauge(in_flight));
     }
 }
 
@@ -144,16 +117,6 @@ impl Drop for InFlight<'_> {
         let elapsed_us = self.since.elapsed().as_micros() as u64;
         self.counts.latencies[self.class as usize].record(elapsed_us);
         self.counts.in_flight.fetch_sub(1, Ordering::SeqCst);
-    }
-}
-
-/// Adds the label `site` to a line of Prometheus text, and ends the line.
-pub(super) fn with_site(line: &str, site: u16) -> String {
-    let (name, rest) = line.split_at(line.find(['{', ' ']).unwrap_or(0));
-    match rest.strip_prefix('{') {
-        Some(labels) => format!("{name}{{site=\"{site}\",{labels}\n"),
-        None if name == "#" => format!("{line}\n"),
-        None => format!("{name}{{site=\"{site}\"}}{rest}\n"),
     }
 }
 
@@ -167,10 +130,12 @@ mod tests {
         for elapsed_us in [1_000, 1_001, 60_000_000] {
             latencies.record(elapsed_us);
         }
-        latencies.render("t", "read", &mut text);
+        let mut page = Page::new("t", None);
+        page.add("read", "Reads.", latencies.series());
+        page.write(&mut text);
         for (le, count) in [("0.001", 1), ("0.002", 2), ("30", 2), ("+Inf", 3)] {
             assert!(text.contains(&format!("le=\"{le}\"}} {count}\n")), "{text}");
         }
-        assert!(text.contains("t_sum{class=\"read\"} 60.002001\n"), "{text}");
+        assert!(text.contains("t_read_sum 60.002001\n"), "{text}");
     }
 }

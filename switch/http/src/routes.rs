@@ -568,6 +568,6 @@ async fn metrics(
         return Err(Problem::from(NO_SUCH_PATH)
             .because("/metrics is available only from localhost and http.metrics_from"));
     }
-    let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    Ok(([(CONTENT_TYPE, kind)], server.render_metrics()).into_response())
+    let kind = HeaderValue::from_static(crate::metrics::page::CONTENT_TYPE);
+    Ok(([(CONTENT_TYPE, kind)], server.render_metrics(None)).into_response())
 }

@@ -38,11 +38,11 @@ pub(super) use file::Targets;
 pub(super) use sender::Sender;
 
 use super::api_server::ApiServer;
+use crate::metrics::page::{Page, by, counter};
 use crate::routes::now_ms;
 use health::{Health, Stall};
 use protocol::id::ShortText;
 use protocol::message::{Event, Stalled};
-use std::fmt::Write;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -79,10 +79,7 @@ impl Webhooks {
         self.uncovered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn by_name<'a>(
-        &'a self,
-        list: &'a Targets,
-    ) -> impl Iterator<Item = (&'a str, &'a Health)> + Clone {
+    fn by_name<'a>(&'a self, list: &'a Targets) -> impl Iterator<Item = (&'a str, &'a Health)> {
         let listed = list.0.iter().map(|it| (it.name.as_str(), &*it.health));
         // No configured name has an underscore.
         listed.chain([("_stored", &self.stored)])
@@ -96,28 +93,13 @@ impl Webhooks {
         Stalled::new(names, self.uncovered().is_active(now))
     }
 
-    pub(super) fn render(&self, text: &mut String) {
+    pub(super) fn export(&self, page: &mut Page) {
         let list = self.list.borrow().clone();
-        let all = self.by_name(&list);
-        // Writing to a String cannot fail.
-        let _ = writeln!(
-            text,
-            "# HELP payswitch_http_webhooks_total Webhook events: accepted with a 2xx, failed, or deferred at a capacity limit.\n\
-             # TYPE payswitch_http_webhooks_total counter"
-        );
-        for (webhook, health) in all.clone() {
-            for (result, count) in health.results() {
-                let labels = format!("webhook=\"{webhook}\",result=\"{result}\"");
-                let _ = writeln!(text, "payswitch_http_webhooks_total{{{labels}}} {count}");
-            }
-        }
-        let name = "payswitch_http_webhook_pauses_total";
+        let all = by("webhook", self.by_name(&list));
+        let help = "Webhook events: accepted with a 2xx, failed, or deferred at a capacity limit.";
+        page.add("webhooks", help, all.each(|it| by("result", it.results())).each(counter));
         let help = "Pauses that a webhook asked for, with 429 or Retry-After.";
-        let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} counter");
-        for (webhook, health) in all {
-            let pauses = health.pauses.value();
-            let _ = writeln!(text, "{name}{{webhook=\"{webhook}\"}} {pauses}");
-        }
+        page.add("webhook_pauses", help, all.each(|it| counter(it.pauses.value())));
     }
 }
 

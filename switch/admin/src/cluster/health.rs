@@ -5,6 +5,7 @@ use super::live::Sample;
 use crate::api::{RaisedAlarm, SiteState, Status};
 use crate::clock;
 use crate::metrics::alarms::Alarm;
+use crate::metrics::page;
 use crate::shared::Site;
 use crate::shared::neighbours::Other;
 use crate::shared::request::{ApiError, ApiResult, JSON, Query, TEXT, json};
@@ -13,8 +14,6 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
-
-const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// All sites, as seen from the responding site.
 #[derive(Serialize)]
@@ -91,7 +90,7 @@ fn alarms_of(response: Option<Other>) -> Result<Vec<RaisedAlarm>, String> {
 pub(crate) async fn metrics(State(site): Site) -> Response {
     let mut text = String::with_capacity(64 << 10);
     site.control.render_metrics(&mut text);
-    ([(CONTENT_TYPE, METRICS)], text).into_response()
+    ([(CONTENT_TYPE, page::CONTENT_TYPE)], text).into_response()
 }
 
 pub(crate) async fn live(State(site): Site, query: Query) -> ApiResult {

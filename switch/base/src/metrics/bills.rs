@@ -1,15 +1,18 @@
 //! Metrics of the reconciliation of providers' bills at this site.
 
+use super::page::{Series, exported, gauge};
+use prometheus_client::metrics::gauge::ConstGauge;
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-/// The days whose bills need an operator's attention.
-#[derive(Default)]
-pub struct BillMetrics {
-    /// Days with differences that nobody has accepted.
-    pub differing: DaysGauge,
-    /// Days whose bill should have been reconciled by now.
-    pub overdue: DaysGauge,
+exported! {
+    /// The days whose bills need an operator's attention.
+    pub struct BillMetrics {
+        /// Bills with differences that nobody has accepted.
+        pub differing: DaysGauge => "bills_differing_days",
+        /// Bills not reconciled within 24 hours.
+        pub overdue: DaysGauge => "bills_overdue_days",
+    }
 }
 
 /// A count of days over all accounts.
@@ -53,5 +56,9 @@ impl DaysGauge {
     /// The value.
     pub fn value(&self) -> Days {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn series(&self) -> Series<ConstGauge<u64>> {
+        gauge(self.value().count)
     }
 }

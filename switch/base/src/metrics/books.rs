@@ -1,5 +1,7 @@
 //! Metrics of the books, set by the bookkeeper thread that writes them.
 
+use super::histogram::Scale;
+use super::page::exported;
 use super::{Counter, Gauge, Histogram};
 use crate::clock;
 use std::sync::{Mutex, PoisonError};
@@ -7,30 +9,32 @@ use std::sync::{Mutex, PoisonError};
 /// The lag above which the books are behind. The alarm's condition uses the same value.
 const BEHIND_MS: u64 = 30_000;
 
-/// The metrics of the books. All are zero at a site that keeps none.
-#[derive(Default)]
-pub struct BooksMetrics {
-    /// 1 at a site that keeps books.
-    pub enabled: Gauge,
-    /// 1 while there is too little disk space to write the books.
-    pub short_of_disk: Gauge,
-    /// 1 while `lost/` holds records.
-    pub lost: Gauge,
-    /// Shards whose books need a backfill of records that the log no longer holds.
-    pub filling: Gauge,
-    /// Everything that was final by this time is booked, Unix milliseconds, or 0 if unknown.
-    pub as_of_ms: Gauge,
-    /// When `as_of_ms` last advanced, or else when the site started, in monotonic microseconds.
-    pub lags_since_us: Gauge,
-    /// The age of `as_of_ms` at that time. It may exceed the monotonic clock's value.
-    pub initial_lag_ms: Gauge,
-    /// Records booked.
-    pub records: Counter,
-    /// Deliveries of blocks that the queue dropped, so that the bookkeeper reread the log.
-    pub dropped: Counter,
-    /// The time from a block's timestamp until queries return its records.
-    pub delay: Histogram,
-    stopped: Mutex<Option<String>>,
+exported! {
+    /// The metrics of the books. All are zero at a site that keeps none.
+    pub struct BooksMetrics {
+        /// 1 at a site that keeps books.
+        pub enabled: Gauge,
+        /// 1 if the books are paused because disk space is low.
+        pub short_of_disk: Gauge => "books_short_of_disk",
+        /// 1 if the books have payments that the log has lost.
+        pub lost: Gauge => "books_lost",
+        /// Shards whose books are being backfilled.
+        pub filling: Gauge => "books_filling_shards",
+        /// Everything that was final by this time is booked, Unix milliseconds, or 0 if unknown.
+        pub as_of_ms: Gauge,
+        /// When `as_of_ms` last advanced, or else when the site started, in monotonic microseconds.
+        pub lags_since_us: Gauge,
+        /// The age of `as_of_ms` at that time. It may exceed the monotonic clock's value.
+        pub initial_lag_ms: Gauge,
+        /// Records written to the books.
+        pub records: Counter => "books_lines",
+        /// Batches that the books had to reread from the log after falling behind.
+        pub dropped: Counter => "books_dropped",
+        /// Time from logging a record until reports include it.
+        pub delay: Histogram => "books_delay_seconds" with(Scale::Time),
+        /// Why the books have stopped.
+        stopped: Mutex<Option<String>>,
+    }
 }
 
 impl BooksMetrics {

@@ -1,5 +1,6 @@
 //! A log-linear histogram in which recording a value is a single relaxed add.
 
+use super::page::{Buckets, Series, histogram};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Linear up to 64, then 32 buckets per power of two up to 2^40: every value is
@@ -68,22 +69,30 @@ impl Histogram {
         at.map(upper)
     }
 
-    /// Cumulative counts at each of `bounds` (ascending, each an upper edge of a
-    /// bucket), then the total count and the sum: one consistent reading.
-    pub(super) fn read(&self, bounds: &[u64], mut at_bound: impl FnMut(u64, u64)) -> (u64, f64) {
-        let (mut count, mut sum) = (0, 0.0);
-        let mut bounds = bounds.iter().copied().peekable();
+    /// Reads each bucket once, so that the counts and the sum agree.
+    pub(super) fn series(&self, scale: Scale) -> Series<Buckets> {
+        // Each bound is an edge of a bucket, so that the counts are exact.
+        let (bounds, unit): (Vec<u64>, f64) = match scale {
+            Scale::Time => ((3..26_u32).flat_map(|n| [2_u64 << n, 3_u64 << n]).collect(), 1e6),
+            Scale::Size => ((0..27_u32).map(|n| 1_u64 << n).collect(), 1.0),
+        };
+        let (mut counts, mut sum) = (vec![0_u64; bounds.len() + 1], 0.0_f64);
         for (at, bucket) in self.buckets.iter().enumerate() {
             let n = bucket.load(Relaxed);
-            while let Some(bound) = bounds.next_if(|bound| *bound < upper(at)) {
-                at_bound(bound, count);
-            }
-            count += n;
+            counts[bounds.partition_point(|bound| *bound < upper(at))] += n;
             sum += n as f64 * middle(at);
         }
-        bounds.for_each(|bound| at_bound(bound, count));
-        (count, sum)
+        histogram(bounds.iter().map(|bound| *bound as f64 / unit), counts, sum / unit)
     }
+}
+
+/// The bounds and the unit with which a histogram is exported.
+#[derive(Clone, Copy)]
+pub(super) enum Scale {
+    /// Microseconds, shown as seconds: two bounds per octave, from 16 us to 100 s.
+    Time,
+    /// 1, 2, 4 ... 2^26.
+    Size,
 }
 
 /// Buckets hold (lower, upper]; the first also holds 0.
@@ -116,6 +125,7 @@ fn middle(at: usize) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metrics::page::Page;
 
     #[test]
     fn every_value_lands_in_the_bucket_that_holds_it() {
@@ -144,10 +154,13 @@ mod tests {
         let between = Histogram::between(&Histogram::default().counts(), &histogram.counts());
         assert_eq!((between[0], between[1]), (4, 4));
         assert_eq!(between.iter().skip(1).step_by(2).sum::<u64>(), 10_000);
-        let mut cumulative = Vec::new();
-        let (count, sum) = histogram.read(&[1, 64, 4_096], |b, n| cumulative.push((b, n)));
-        assert_eq!(cumulative, [(1, 1), (64, 64), (4_096, 4_096)]);
-        assert_eq!(count, 10_000);
-        assert!((sum / 50_005_000.0 - 1.0).abs() < 0.016, "{sum}");
+        let (mut page, mut text) = (Page::new("t", None), String::new());
+        page.add("n", "N.", histogram.series(Scale::Size));
+        page.write(&mut text);
+        for (le, count) in [("1", 1), ("64", 64), ("4096", 4_096), ("+Inf", 10_000)] {
+            assert!(text.contains(&format!("le=\"{le}\"}} {count}\n")), "{text}");
+        }
+        let sum = text.lines().find_map(|line| line.strip_prefix("t_n_sum ")).unwrap();
+        assert!((sum.parse::<f64>().unwrap() / 50_005_000.0 - 1.0).abs() < 0.016, "{sum}");
     }
 }

@@ -1,23 +1,26 @@
 //! What the risk rules have found.
 
+use super::page::exported;
 use super::{Counter, Gauge};
 use crate::risk::{Finding, Mode, Rule};
 use std::sync::{Mutex, PoisonError};
 
-/// The metrics of the risk rules. All are zero at a site that keeps no books.
-#[derive(Default)]
-pub struct RiskMetrics {
-    /// Merchants that a rule has frozen, and no operator has released.
-    pub frozen: Gauge,
-    /// Devices that a full table has evicted within their window.
-    pub devices_evicted: Counter,
-    findings: [[Counter; Mode::ALL.len()]; Rule::ALL.len()],
-    /// By rule: the last finding that raised the alarm.
-    alarmed_last: [SharedText; Rule::ALL.len()],
-    /// The newest of the frozen merchants, with its note.
-    pub frozen_last: SharedText,
-    /// The digest of the rules in use.
-    pub digest: SharedText,
+exported! {
+    /// The metrics of the risk rules. All are zero at a site that keeps no books.
+    pub struct RiskMetrics {
+        /// Merchants that a risk rule has frozen.
+        pub frozen: Gauge => "risk_frozen_merchants",
+        /// Devices evicted early from risk tracking because its table was full.
+        pub devices_evicted: Counter => "risk_devices_evicted",
+        /// By rule and mode.
+        findings: [[Counter; Mode::ALL.len()]; Rule::ALL.len()],
+        /// By rule: the last finding that raised the alarm.
+        alarmed_last: [SharedText; Rule::ALL.len()],
+        /// The newest of the frozen merchants, with its note.
+        pub frozen_last: SharedText,
+        /// The digest of the rules in use.
+        pub digest: SharedText,
+    }
 }
 
 impl RiskMetrics {
