@@ -65,10 +65,14 @@ fn the_start_page_leads_to_a_payment_and_a_refund() {
 #[test]
 #[ignore = "needs Python, curl and jq: .ci/run tests"]
 fn every_integration_example_works_in_the_sandbox() {
+    // With the whole workspace's features, cargo reuses the tests' build.
+    let built = tests::cargo(&["build", "--workspace", "--example=pay"]);
+    let pay = built.iter().find(|it| it["target"]["name"] == "pay").expect("it was built");
     let ports = Ports::reserve();
     let mut command = Command::new(tests::python());
     command.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("python"));
     command.args(["-m", "manual"]).arg(binaries()).arg(ports.base.to_string());
+    command.arg(pay["executable"].as_str().expect("a path"));
     let output = command.output().unwrap();
     assert!(output.status.success(), "{}", text(&output));
 }

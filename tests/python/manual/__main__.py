@@ -1,4 +1,4 @@
-"""Usage, in tests/python: python -m manual PROGRAMS_DIR PORT_BASE"""
+"""Usage, in tests/python: python -m manual PROGRAMS_DIR PORT_BASE PAY_EXAMPLE"""
 
 import sys
 import tempfile
@@ -15,6 +15,8 @@ from .sandbox import Sandbox
 
 # Later pages continue the examples of these.
 FIRST = [PAGES / f"{name}.md" for name in ("testing", "payments")]
+# This page starts a site of its own, on the sandbox's ports.
+LAST = PAGES / "gateway.md"
 
 
 @contextmanager
@@ -46,11 +48,11 @@ def reject_wrong_examples(examples: Examples) -> None:
             examples.run(Block(PAGES, 0, language, text))
 
 
-def run_all(sandbox: Sandbox) -> None:
+def run_all(sandbox: Sandbox, pay_example: str) -> None:
     examples = Examples(sandbox)
     reject_wrong_examples(examples)
     start, *todo, stop = blocks(FIRST[0])
-    for page in FIRST[1:] + sorted(set(PAGES.rglob("*.md")) - set(FIRST)):
+    for page in FIRST[1:] + sorted(set(PAGES.rglob("*.md")) - {*FIRST, LAST}):
         todo += blocks(page)
     examples.run(start)
     cases = sorted(values.cases(), key=lambda case: case.expected != ["FAILED"])  # The slowest go first.
@@ -68,15 +70,17 @@ def run_all(sandbox: Sandbox) -> None:
             values.check(sandbox, case)
     run_blocks(examples, [stop])
     assert not (sandbox.folder / "sandbox.json").exists(), "the ready file outlives the sandbox"
+    examples.use_own_site(pay_example)
+    run_blocks(examples, blocks(LAST))
 
 
 def main() -> None:
     programs, port_base = Path(sys.argv[1]).resolve(), int(sys.argv[2])
     with tempfile.TemporaryDirectory() as folder, closing(Sandbox(Path(folder), programs, port_base)) as sandbox:
         try:
-            run_all(sandbox)
+            run_all(sandbox, sys.argv[3])
         finally:
-            print(*(log.read_text() for log in Path(folder).glob("*.log")))
+            print(*(log.read_text() for log in [*Path(folder).glob("*.log"), *Path(folder).glob("ps/*.log")]))
 
 
 main()

@@ -36,6 +36,17 @@ class Examples:
         for name in ("docs", ".venv"):
             (sandbox.folder / name).symlink_to(ROOT / name)
 
+    def use_own_site(self, pay_example: str) -> None:
+        """Moves the site of `payswitch init` to the test's folder and ports."""
+        base = self.sandbox.port_base
+        self.replacements = {
+            "payswitch init": f"payswitch init --port-base {base}",
+            "/tmp/ps": str(self.sandbox.folder / "ps"),
+            "127.0.0.1:7400": f"127.0.0.1:{base}",
+            "127.0.0.1:7402": f"127.0.0.1:{base + 2}",
+            "cargo run -q -p protocol --features client --example pay --": shlex.quote(pay_example),
+        }
+
     def local(self, text: str) -> str:
         for shown, actual in self.replacements.items():
             text = text.replace(shown, actual)
