@@ -20,10 +20,10 @@ use bytes::Bytes;
 use clap::Args;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
-use hyper::header::{CONTENT_TYPE, HOST, HeaderValue, LOCATION};
+use hyper::header::{CONTENT_TYPE, HeaderValue, LOCATION};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{HeaderMap, Request, Response, StatusCode, Uri};
+use hyper::{HeaderMap, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use loadgen_common::{Failure, Stop};
 use serde::Deserialize;
@@ -134,13 +134,12 @@ pub async fn request(
     headers: Headers,
     body: impl Into<Bytes>,
 ) -> Option<Response<Bytes>> {
-    let uri: Uri = url.parse().ok()?;
-    let mut request = Request::builder().method(method).uri(uri.path_and_query()?.as_str());
+    let mut request = Request::builder().method(method).uri(url);
     for (name, value) in headers {
         request = request.header(name, value);
     }
-    let request = request.header(HOST, uri.authority()?.as_str()).body(Full::new(body.into()));
-    tokio::time::timeout(RESPONSE_MAX, http.fetch(&uri, request.ok()?)).await.ok()?
+    let request = request.body(Full::new(body.into())).ok()?;
+    tokio::time::timeout(RESPONSE_MAX, http.fetch(request)).await.ok()?
 }
 
 impl App {

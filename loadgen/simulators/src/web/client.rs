@@ -7,38 +7,38 @@ use super::message::Headers;
 use super::server::https;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
-use hyper::header::{CONNECTION, HOST, USER_AGENT};
-use hyper::{Method, Request, Response, Uri};
-use hyper_util::rt::TokioIo;
+use hyper::header::{CONNECTION, USER_AGENT};
+use hyper::{Method, Request, Response};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::{Client, connect::HttpConnector};
+use hyper_util::rt::TokioExecutor;
 use loadgen_common::Failure;
-use rustls::pki_types::ServerName;
 use std::net::IpAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a response's body, in bytes.
 const RESPONSE_MAX: usize = 64 << 10;
 
-/// An HTTP client that opens one connection for each request.
+/// An HTTP client that opens one connection for each request, and so never repeats one.
 pub struct HttpSender {
     hosts: Vec<String>,
-    tls: Option<TlsConnector>,
+    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
 }
 
 impl HttpSender {
     /// Creates a client that trusts the roots in `ca`. Without them, HTTPS URLs are unreachable.
     pub fn new(hosts: Vec<String>, ca: Option<&Path>) -> Result<Self, Failure> {
-        let tls = ca.map(https::client).transpose()?;
-        Ok(Self { hosts, tls: tls.map(|config| TlsConnector::from(Arc::new(config))) })
+        let tls = HttpsConnectorBuilder::new().with_tls_config(https::client(ca)?);
+        let connector = tls.https_or_http().enable_http1().build();
+        let client =
+            Client::builder(TokioExecutor::new()).pool_max_idle_per_host(0).build(connector);
+        Ok(Self { hosts, client })
     }
 
-    /// Sends a POST. Returns the response's status and body, or `None` if none arrives in time.
+    /// Sends a POST without the URL's query. Returns the response's status and body, or `None` if
+    /// none arrives in time.
     pub(crate) async fn post(
         &self,
         url: &str,
@@ -51,52 +51,32 @@ impl HttpSender {
     /// As [`Self::post`], with any method.
     pub async fn request(
         &self,
-        target: (Method, &str),
-        headers: Headers,
-        body: &str,
-    ) -> Option<(u16, Bytes)> {
-        tokio::time::timeout(TIMEOUT, self.send(target, headers, body)).await.ok().flatten()
-    }
-
-    async fn send(
-        &self,
         (method, url): (Method, &str),
         headers: Headers,
         body: &str,
     ) -> Option<(u16, Bytes)> {
-        let uri: Uri = url.parse().ok()?;
         let mut request = Request::builder()
             .method(method)
-            .uri(uri.path())
-            .header(HOST, uri.authority()?.as_str())
+            .uri(url.split('?').next()?)
             .header(CONNECTION, "close")
             .header(USER_AGENT, "Mozilla/4.0");
         for (name, value) in headers {
             request = request.header(name, value);
         }
         let request = request.body(Full::new(Bytes::copy_from_slice(body.as_bytes()))).ok()?;
-        let response = self.fetch(&uri, request).await?;
+        let response = tokio::time::timeout(TIMEOUT, self.fetch(request)).await.ok()??;
         Some((response.status().as_u16(), response.into_body()))
     }
 
-    /// Sends a request as it is to the server of `uri`, without a time limit.
-    pub(crate) async fn fetch(
-        &self,
-        uri: &Uri,
-        request: Request<Full<Bytes>>,
-    ) -> Option<Response<Bytes>> {
-        let host = uri.host()?.trim_matches(['[', ']']);
-        if !self.may_reach(host) {
+    /// Sends a request with only `Host` added, and without a time limit.
+    pub(crate) async fn fetch(&self, request: Request<Full<Bytes>>) -> Option<Response<Bytes>> {
+        if !self.may_reach(request.uri().host()?.trim_matches(['[', ']'])) {
             return None;
         }
-        let secure = uri.scheme_str() == Some("https");
-        let port = uri.port_u16().unwrap_or(if secure { 443 } else { 80 });
-        let stream = TcpStream::connect((host, port)).await.ok()?;
-        if !secure {
-            return exchange(stream, request).await;
-        }
-        let name = ServerName::try_from(host.to_owned()).ok()?;
-        exchange(self.tls.as_ref()?.connect(name, stream).await.ok()?, request).await
+        let (head, body) = self.client.request(request).await.ok()?.into_parts();
+        // Only a complete response counts.
+        let body = Limited::new(body, RESPONSE_MAX).collect().await.ok()?;
+        Some(Response::from_parts(head, body.to_bytes()))
     }
 
     fn may_reach(&self, host: &str) -> bool {
@@ -104,20 +84,6 @@ impl HttpSender {
             || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
             || self.hosts.iter().any(|known| known == host)
     }
-}
-
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
-    request: Request<Full<Bytes>>,
-) -> Option<Response<Bytes>> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
-    // The task ends with the connection, and `sender` reports its errors.
-    tokio::task::spawn_local(async move { drop(connection.await) });
-    let response = sender.send_request(request).await.ok()?;
-    let (head, body) = response.into_parts();
-    // Only a complete response counts.
-    let body = Limited::new(body, RESPONSE_MAX).collect().await.ok()?;
-    Some(Response::from_parts(head, body.to_bytes()))
 }
 
 #[cfg(test)]
@@ -139,9 +105,8 @@ mod tests {
             head
         });
         for (hosts, expected) in [(vec![], None), (vec!["127.1".to_owned()], Some(204))] {
-            let (http, tasks) =
-                (HttpSender::new(hosts, None).unwrap(), tokio::task::LocalSet::new());
-            let response = tasks.run_until(http.post(&url, Headers::new(), "")).await;
+            let http = HttpSender::new(hosts, None).unwrap();
+            let response = http.post(&url, Headers::new(), "").await;
             assert_eq!(response.map(|(status, _)| status), expected);
         }
         let head = server.join().unwrap();

@@ -38,12 +38,13 @@ pub(crate) fn server(
         .map_err(|error| failed(&error))
 }
 
-/// Settings of a client that trusts these CAs.
-pub(crate) fn client(ca: &Path) -> Result<ClientConfig, Failure> {
+/// Settings of a client that trusts these CAs, or none.
+pub(crate) fn client(ca: Option<&Path>) -> Result<ClientConfig, Failure> {
     let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| failed(&error))?;
-    Ok(builder.with_root_certificates(roots(ca)?).with_no_client_auth())
+    let roots = ca.map_or_else(|| Ok(RootCertStore::empty()), roots)?;
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
 fn roots(ca: &Path) -> Result<RootCertStore, Failure> {
