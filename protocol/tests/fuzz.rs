@@ -35,8 +35,7 @@ fn corpus() -> Vec<Vec<u8>> {
     for entry in std::fs::read_dir(directory).unwrap() {
         let text = std::fs::read_to_string(entry.unwrap().path()).unwrap();
         for line in text.lines().filter_map(|line| line.strip_prefix("frame: ")) {
-            let digit = |at: usize| u8::from_str_radix(&line[at..at + 2], 16).unwrap();
-            frames.push((0..line.len()).step_by(2).map(digit).collect());
+            frames.push(data_encoding::HEXLOWER.decode(line.as_bytes()).unwrap());
         }
     }
     frames.sort();

@@ -259,11 +259,8 @@ fn first_conflict(chosen: &SiteLog, view: &ShardLog, shard: u16, committed: u64)
 }
 
 fn parse_chain(hex: &str) -> Option<Chain> {
-    let digit = |at: usize| (*hex.as_bytes().get(at)? as char).to_digit(16);
     let mut chain = [0; 16];
-    for (at, byte) in chain.iter_mut().enumerate() {
-        *byte = (digit(2 * at)? << 4 | digit(2 * at + 1)?) as u8;
-    }
+    data_encoding::HEXLOWER_PERMISSIVE.decode_mut(hex.as_bytes().get(..32)?, &mut chain).ok()?;
     Some(chain)
 }
 

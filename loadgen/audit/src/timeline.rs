@@ -44,8 +44,7 @@ pub(super) fn print(evidence: &Evidence, auditor: &Auditor, max: usize) -> Resul
     add_acks(evidence, &mut wanted)?;
     for (digest, lines) in &mut wanted {
         lines.sort();
-        let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-        println!("\npayment {hex}");
+        println!("\npayment {}", data_encoding::HEXLOWER.encode(digest));
         lines.iter().for_each(|(at_us, text)| println!("  {at_us} {text}"));
     }
     println!();

@@ -5,6 +5,7 @@
 
 use crate::exit::Failure;
 use crate::key::Key;
+use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 use protocol::id::MchId;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -206,19 +207,13 @@ impl SiteFile {
 fn parse_merchant(entry: &MerchantEntry) -> Result<Merchant, &'static str> {
     let id = MchId::parse(entry.id.as_bytes()).map_err(|_| "invalid merchant ID")?;
     let key = entry.keys.first().ok_or("no key")?;
-    let secret = hex(&key.secret).ok_or("the secret is not hex")?;
+    let secret = HEX.decode(key.secret.as_bytes()).or(Err("the secret is not hex"))?;
     let signing = match key.kind.as_str() {
         "hmac-sha256" => Key::hmac(&secret),
         "ed25519" => Key::ed25519(&secret).ok_or("the seed is not 32 bytes")?,
         _ => return Err("kind must be hmac-sha256 or ed25519"),
     };
     Ok(Merchant { id, key_id: key.key_id, key: signing })
-}
-
-fn hex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| (byte as char).to_digit(16).map(|value| value as u8);
-    let pairs = text.as_bytes().chunks(2);
-    pairs.map(|pair| Some(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?)).collect()
 }
 
 /// Parses a file. An error gives the line number, but not the line's text.

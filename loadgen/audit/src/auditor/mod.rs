@@ -30,6 +30,7 @@ use adopted::Restored;
 use books::ExpectedBooks;
 use captures::Capture;
 use cards::{Cards, Purchases};
+use data_encoding::HEXLOWER;
 use events::SeenEvent;
 use ids::IdState;
 use loadgen_common::outbound_id::REVERSAL_ORDINAL;
@@ -211,9 +212,7 @@ impl Auditor {
     pub(super) fn violation(&mut self, invariant: Rule, digest: Option<[u8; 16]>, detail: String) {
         self.violation_count += 1;
         if self.violations.len() < KEPT_MAX {
-            let payment = digest.map_or_else(String::new, |digest| {
-                digest.iter().map(|byte| format!("{byte:02x}")).collect()
-            });
+            let payment = digest.map(|digest| HEXLOWER.encode(&digest)).unwrap_or_default();
             self.violations.push(Violation { invariant, detail, payment, digest });
         }
     }

@@ -6,6 +6,7 @@
 
 use super::{Book, Channel, IDLE, Ledger, STREAMS, serve};
 use crate::FaultArgs;
+use crate::web::keys::hex;
 use loadgen_common::config::ChannelFile;
 use loadgen_common::outbound_id::OutboundId;
 use loadgen_common::tls::{self, ALPN_CHANNEL, Credentials};
@@ -34,7 +35,7 @@ impl Confinement {
     pub(super) fn connected(&mut self, quic: &quinn::Connection) {
         let mut binding = [0; 32];
         if quic.export_keying_material(&mut binding, b"EXPORTER-Channel-Binding", b"").is_ok() {
-            self.bindings.insert(binding[..8].iter().map(|byte| format!("{byte:02x}")).collect());
+            self.bindings.insert(hex(&binding[..8]));
         }
     }
 
