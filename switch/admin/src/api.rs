@@ -8,26 +8,12 @@ pub use crate::finance::api::*;
 pub use crate::merchants::api::*;
 pub use crate::payments::api::*;
 pub use lists::*;
+pub use switch_channel::percent::encode as percent_encode;
 
 use serde::{Deserialize, Serialize};
-use std::fmt::Write;
 
 /// The maximum number of entries in a list that a site returns.
 pub const LIST_ITEMS_MAX: usize = 10_000;
-
-/// Percent-encodes a query value for the admin server.
-pub fn percent_encode(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        if plain(byte) {
-            encoded.push(char::from(byte));
-        } else {
-            // Writing to a String cannot fail.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-        encoded
-    })
-}
 
 /// The response to a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,7 +24,7 @@ mod openapi;
 pub mod payments;
 mod routes;
 pub mod server;
-pub mod shared;
+mod shared;
 pub mod testing;
 #[cfg(test)]
 mod tests;

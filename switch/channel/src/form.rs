@@ -1,19 +1,11 @@
 //! Forms (`application/x-www-form-urlencoded`), and the text of a form that a provider signs.
 
-use data_encoding::HEXUPPER;
+use crate::percent;
+use form_urlencoded::Serializer;
 
-/// Writes names and values as a form.
+/// Writes names and values as a form. Only letters, digits and `-._` stay as they are.
 pub(super) fn encode<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    let mut form = String::new();
-    for (name, value) in fields {
-        if !form.is_empty() {
-            form.push('&');
-        }
-        escape(name, &mut form);
-        form.push('=');
-        escape(value, &mut form);
-    }
-    form
+    Serializer::new(String::new()).extend_pairs(fields).finish().replace('*', "%2A")
 }
 
 /// Reads a form, and decodes each name and value once. `None` if it is malformed or not UTF-8.
@@ -22,12 +14,13 @@ pub(super) fn decode(form: &[u8]) -> Option<Vec<(String, String)>> {
     decode_bytes(form)?.into_iter().map(text).collect()
 }
 
-/// As [`decode`], for values in any encoding.
+/// As [`decode`], for values in any encoding. `form_urlencoded::parse` would damage GBK.
 pub(super) fn decode_bytes(form: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
     let field = |field: &[u8]| {
         let at = field.iter().position(|byte| *byte == b'=')?;
-        Some((String::from_utf8(unescape(&field[..at])?).ok()?, unescape(&field[at + 1..])?))
+        Some((percent::decode(&field[..at])?, percent::decode_bytes(&field[at + 1..])?))
     };
+    let form = Vec::from_iter(form.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }));
     form.split(|byte| *byte == b'&').filter(|field| !field.is_empty()).map(field).collect()
 }
 
@@ -49,39 +42,6 @@ pub(super) fn signed_text<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str
 pub(super) fn is_ambiguous(name: &str, value: &str, decisive: &[&str]) -> bool {
     let mut hidden = value.split('&').skip(1).filter_map(|field| field.split_once('='));
     name.contains(['&', '=']) || hidden.any(|(name, _)| decisive.contains(&name))
-}
-
-/// Encodes a text as one value of a form.
-pub(super) fn escaped(text: &str) -> String {
-    let mut value = String::new();
-    escape(text, &mut value);
-    value
-}
-
-fn escape(text: &str, out: &mut String) {
-    for byte in text.bytes() {
-        match byte {
-            b' ' => out.push('+'),
-            _ if byte.is_ascii_alphanumeric() || b"-._".contains(&byte) => out.push(byte.into()),
-            _ => {
-                out.push('%');
-                HEXUPPER.encode_append(&[byte], out);
-            }
-        }
-    }
-}
-
-fn unescape(text: &[u8]) -> Option<Vec<u8>> {
-    let (mut bytes, mut out) = (text.iter().copied(), Vec::with_capacity(text.len()));
-    while let Some(byte) = bytes.next() {
-        let mut digit = || char::from(bytes.next()?).to_digit(16);
-        out.push(match byte {
-            b'+' => b' ',
-            b'%' => (digit()? << 4 | digit()?) as u8,
-            _ => byte,
-        });
-    }
-    Some(out)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ pub mod iso8583;
 pub mod keys;
 mod keys_file;
 mod message;
+pub mod percent;
 pub mod redact;
 pub mod setup;
 pub mod signing;

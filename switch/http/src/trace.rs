@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use switch_base::queues::card::contains_card_number;
+use switch_channel::percent;
 use tracing::info;
 
 static REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -119,12 +120,8 @@ fn path_ids(path: &str) -> (Option<MchId>, Option<OutTradeNo>) {
     let mut segments = path.trim_matches('/').strip_prefix("v1/").unwrap_or_default().split('/');
     let has_orders = matches!(segments.next(), Some("payments" | "links"));
     let merchant = segments.next().and_then(|id| MchId::parse(id.as_bytes()).ok());
-    let order = segments.next().filter(|_| has_orders).and_then(|id| {
-        let escapes = [("%7C", "|"), ("%7c", "|"), ("%2A", "*"), ("%2a", "*")];
-        let id = escapes.into_iter().fold(id.to_owned(), |id, (from, to)| id.replace(from, to));
-        OutTradeNo::parse(id.as_bytes()).ok()
-    });
-    (merchant, order)
+    let order = segments.next().filter(|_| has_orders).and_then(percent::decode);
+    (merchant, order.and_then(|id| OutTradeNo::parse(id.as_bytes()).ok()))
 }
 
 /// Reads W3C's `VERSION-TRACE-PARENT-FLAGS`.

@@ -1,7 +1,7 @@
 //! Forms (`application/x-www-form-urlencoded`), and the text that their signature covers.
 
-use data_encoding::HEXUPPER_PERMISSIVE;
 use encoding_rs::{Encoding, UTF_8};
+use form_urlencoded::byte_serialize;
 use std::collections::BTreeMap;
 
 /// The media type of a form.
@@ -19,10 +19,9 @@ impl Form {
 
     /// Adds the fields of another encoded form, and fails as [`Self::parse`] does.
     pub(crate) fn merge(mut self, encoded: &[u8]) -> Option<Self> {
-        for field in encoded.split(|byte| *byte == b'&') {
-            let mut halves = field.splitn(2, |byte| *byte == b'=');
-            let name = decode(halves.next()?)?;
-            let value = decode(halves.next().unwrap_or_default())?;
+        // The parser would tolerate what this rejects.
+        percent_decode(encoded)?;
+        for (name, value) in form_urlencoded::parse(encoded) {
             if self.get(&name).is_some_and(|known| known != value) {
                 return None;
             }
@@ -62,44 +61,18 @@ impl Form {
 
     pub(crate) fn encode_in(&self, charset: &'static Encoding) -> String {
         let field = |(name, value): (&String, &String)| {
-            format!("{name}={}", encode(&charset.encode(value).0))
+            format!("{name}={}", String::from_iter(byte_serialize(&charset.encode(value).0)))
         };
         self.0.iter().map(field).collect::<Vec<_>>().join("&")
     }
 }
 
-fn decode(mut encoded: &[u8]) -> Option<String> {
-    let mut bytes = Vec::with_capacity(encoded.len());
-    while let Some((byte, rest)) = encoded.split_first() {
-        encoded = rest;
-        match byte {
-            b'+' => bytes.push(b' '),
-            b'%' => {
-                let (digits, rest) = encoded.split_at_checked(2)?;
-                bytes.extend(HEXUPPER_PERMISSIVE.decode(digits).ok()?);
-                encoded = rest;
-            }
-            _ => bytes.push(*byte),
-        }
-    }
-    String::from_utf8(bytes).ok()
-}
-
-fn encode(text: &[u8]) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for &byte in text {
-        match byte {
-            b' ' => encoded.push('+'),
-            _ if byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) => {
-                encoded.push(char::from(byte));
-            }
-            _ => {
-                encoded.push('%');
-                HEXUPPER_PERMISSIVE.encode_append(&[byte], &mut encoded);
-            }
-        }
-    }
-    encoded
+/// Decodes a part of a URL. Returns `None` if an escape is invalid or the text is not UTF-8.
+pub(crate) fn percent_decode(encoded: &[u8]) -> Option<String> {
+    let text = percent_encoding::percent_decode(encoded).decode_utf8().ok()?;
+    // Only a valid escape shortens the text.
+    let escapes = encoded.iter().filter(|byte| **byte == b'%').count();
+    (text.len() + 2 * escapes == encoded.len()).then(|| text.into_owned())
 }
 
 #[cfg(test)]

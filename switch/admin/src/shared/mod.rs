@@ -8,7 +8,7 @@ pub(crate) mod command;
 pub(crate) mod lists;
 pub(crate) mod neighbours;
 pub(crate) mod relay;
-pub mod request;
+pub(crate) mod request;
 pub(crate) mod settings;
 
 use crate::auth::login::Logins;

@@ -1,7 +1,7 @@
 //! The handlers' extractors and responses: query strings, bodies and errors.
 
 use crate::api::{ErrorBody, ErrorDetail, LIST_ITEMS_MAX};
-use crate::channel::FileError;
+use crate::channel::{FileError, percent};
 use crate::config::{Problem, quotes_a_value};
 use crate::control::{ControlError, PendingReply};
 use crate::engine::text::{Note, Printable};
@@ -253,7 +253,7 @@ impl Query {
             self.0.split('&').filter_map(|pair| pair.split_once('=')).find(|(k, _)| *k == key);
         match value {
             None => Ok(None),
-            Some((_, value)) => percent_decode(value)
+            Some((_, value)) => percent::decode(value)
                 .map(Some)
                 .ok_or_else(|| ApiError::bad_request(format!("{key}: bad percent encoding"))),
         }
@@ -298,22 +298,6 @@ impl Query {
         self.optional(key)?
             .ok_or_else(|| ApiError::bad_request(format!("{key} is missing in the query")))
     }
-}
-
-/// Decodes a value of a query string; `None` if it is malformed.
-pub fn percent_decode(text: &str) -> Option<String> {
-    let mut bytes = text.bytes();
-    let mut decoded = Vec::with_capacity(text.len());
-    while let Some(byte) = bytes.next() {
-        if byte != b'%' {
-            decoded.push(byte);
-            continue;
-        }
-        let digit = |byte: Option<u8>| char::from(byte?).to_digit(16);
-        let (high, low) = (digit(bytes.next())?, digit(bytes.next())?);
-        decoded.push((high << 4 | low) as u8);
-    }
-    String::from_utf8(decoded).ok()
 }
 
 pub(crate) const TEXT: &str = "text/plain; charset=utf-8";

@@ -2,9 +2,9 @@
 
 use super::sellers::TOKEN;
 use super::terms::{self, FIRST_DATE, MAX_AMOUNT, PERIOD, SCENE};
-use super::{Alipay, form, request};
+use super::{Alipay, request};
 use crate::signing::{Form, LIFE_S, Signing, Terms, notify_url};
-use crate::{Adapter, HostTime, Unsent};
+use crate::{Adapter, HostTime, Unsent, percent};
 use books::Day;
 use serde_json::json;
 
@@ -53,7 +53,7 @@ pub(crate) fn offer(
         request::signed(keys, METHOD, &content, &common, now)
     };
     let signed = sign().map_err(|why: Unsent| format!("account: {why}"))?;
-    let query = form::escaped(&format!("{}&{signed}", request::CHARSET));
+    let query = percent::encode(&format!("{}&{signed}", request::CHARSET));
     Ok(match signing.terms.form {
         Form::Page => format!("{PAGE}{query}"),
         Form::MiniProgram => json!({ "signStr": query }).to_string(),

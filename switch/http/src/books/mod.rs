@@ -38,6 +38,7 @@ use sites::{FetchError, Sites};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use switch_channel::percent;
 use tokio::time::timeout;
 
 /// The header in which a gateway passes its caller's IP address to a site.
@@ -393,8 +394,7 @@ fn no_receipt_yet(is_final: bool) -> Response {
 
 /// Formats a query parameter.
 fn parameter(name: &str, value: impl ToString) -> String {
-    let encoded: String = value.to_string().bytes().map(|byte| format!("%{byte:02X}")).collect();
-    format!("{name}={encoded}")
+    format!("{name}={}", percent::encode(&value.to_string()))
 }
 
 async fn merchant(call: MerchantCall) -> Result<Buffered, Problem> {

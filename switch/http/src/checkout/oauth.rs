@@ -22,6 +22,7 @@ use protocol::id::ShortText;
 use protocol::message::{Detail, OAuthCode, Openid, PageApp, PageApps};
 use std::sync::{Arc, PoisonError};
 use switch_base::secret::read_private;
+use switch_channel::percent;
 use switch_channel::wechatpay::oauth::{ServiceAccount, openid, secret_verdict};
 
 const AUTHORIZE: &str = "https://open.weixin.qq.com/connect/oauth2/authorize";
@@ -110,15 +111,6 @@ impl Visit {
     }
 }
 
-/// Encodes a value for a URL's query.
-pub(super) fn escape(text: &str) -> String {
-    let escaped = |byte: u8| match byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(escaped).collect()
-}
-
 /// Starts a sign-in.
 pub(super) fn begin(visit: &Visit) -> Result<Response, Rejection> {
     authorise(visit, hex::encode(&random::<16>()?), false)
@@ -127,7 +119,7 @@ pub(super) fn begin(visit: &Visit) -> Result<Response, Rejection> {
 /// Redirects the browser to WeChat, which requires this order of parameters.
 fn authorise(visit: &Visit, state: String, is_retry: bool) -> Result<Response, Rejection> {
     let (checkout, appid) = (visit.checkout(), visit.page_app().ok_or(Rejection::SignIn)?.appid);
-    let back = escape(&format!("{}/oauth", checkout.url()));
+    let back = percent::encode(&format!("{}/oauth", checkout.url()));
     let url = format!(
         "{AUTHORIZE}?appid={appid}&redirect_uri={back}&response_type=code&scope=snsapi_base\
          &state={state}#wechat_redirect"

@@ -2,7 +2,6 @@
 
 use super::cookies::OwnTry;
 use super::device::{Device, UNIONPAY, WECHATPAY};
-use super::oauth::escape;
 use super::purchase::Previous;
 use super::tries::{Position, Try};
 use super::visit::{Progress, Visit};
@@ -11,6 +10,7 @@ use axum::response::{IntoResponse, Response};
 use protocol::code::{OrderState, Reason};
 use protocol::message::{Offer, OfferKind, OfferWallet, WalletRoute};
 use serde::Serialize;
+use switch_channel::percent;
 
 /// After this long, a receipt no longer looks like a payment that was just made.
 const JUST_PAID_MS: u64 = 120_000;
@@ -210,7 +210,7 @@ impl Visit {
             // The page navigates to any other offer, so it must be an HTTPS URL.
             _ if !text.starts_with("https://") => return None,
             _ if wallet == Some(WECHATPAY) => {
-                let back = escape(&format!("{}/back", self.checkout().url()));
+                let back = percent::encode(&format!("{}/back", self.checkout().url()));
                 Action::Link(format!("{text}&redirect_url={back}"))
             }
             _ => Action::Link(text),

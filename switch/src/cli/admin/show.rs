@@ -116,7 +116,7 @@ mod tests {
     proptest::proptest! {
         #[test]
         fn the_server_decodes_what_we_encode(text in ".*") {
-            let decoded = crate::admin::shared::request::percent_decode(&percent_encode(&text));
+            let decoded = switch_channel::percent::decode(percent_encode(&text));
             proptest::prop_assert_eq!(decoded, Some(text));
         }
     }

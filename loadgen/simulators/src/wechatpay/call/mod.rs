@@ -10,6 +10,7 @@ use super::rejection::{INVALID_REQUEST, PARAM_ERROR, RESOURCE_NOT_EXISTS, Reject
 use super::v2::contracts::Papay;
 use crate::web::bill::Day;
 use crate::web::book::RefundTerms;
+use crate::web::form::percent_decode;
 use crate::web::quota::Class;
 use crate::web::{hash64, time};
 use request::RawRequest;
@@ -554,12 +555,5 @@ fn is_id(text: &str, length: std::ops::RangeInclusive<usize>, others: &str) -> b
 
 /// Decodes a percent-encoded part of a URL.
 fn decoded(text: &str) -> Result<String, Rejected> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
-    for part in parts {
-        let (pair, rest) = part.split_at_checked(2).ok_or(INVALID_REQUEST)?;
-        bytes.push(u8::from_str_radix(pair, 16).map_err(|_| INVALID_REQUEST)?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).map_err(|_| INVALID_REQUEST.into())
+    percent_decode(text.as_bytes()).ok_or_else(|| INVALID_REQUEST.into())
 }

@@ -2,14 +2,15 @@
 //! misspelt filter would widen the result.
 
 use crate::bookkeeper::queries::{Parameters, Querier};
-use crate::shared::request::{self, ApiError, percent_decode};
+use crate::channel::percent;
+use crate::shared::request::{self, ApiError};
 use protocol::id::{MchId, OutTradeNo};
 
 /// Names and values, as forms encode them: `+` is a space.
 pub(super) fn decode(query: &str) -> Result<Parameters, ApiError> {
     let pair = |pair: &str| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let decoded = |text: &str| percent_decode(&text.replace('+', " "));
+        let decoded = |text: &str| percent::decode(text.replace('+', " "));
         decoded(name).zip(decoded(value)).ok_or_else(|| {
             ApiError::bad_request(format!("{name:.64}: expected percent-encoded UTF-8"))
         })
