@@ -9,11 +9,11 @@ jobs:
     timeout-minutes: 60
     container: rust:1.100-bookworm
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           fetch-depth: 0
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           path: target/last-release
           key: last-release-${{ hashFiles('.ci/last-release') }}

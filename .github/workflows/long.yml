@@ -19,14 +19,14 @@ jobs:
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - id: list
         run: echo "parts=[$(.ci/run parts | sed 's/.*/"&"/' | paste -sd,)]" >>"$GITHUB_OUTPUT"
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run build
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: programs
           path: |
@@ -48,19 +48,19 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged --init --shm-size 2g
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       # .ci/run installs Python, Node.js and Java with it: Debian 12's are too old.
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v6
         with:
           path: target/last-release
           key: last-release-${{ hashFiles('.ci/last-release') }}
           fail-on-cache-miss: true
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: programs
           path: target/release

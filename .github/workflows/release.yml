@@ -18,7 +18,7 @@ jobs:
       RUSTUP_TOOLCHAIN: 1.100.0
       MIRROR: http://deb.debian.org/debian
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - name: Compare the tag with the version and the changelog
@@ -26,7 +26,7 @@ jobs:
         run: |
           grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
           grep -Fx "## ${GITHUB_REF_NAME#v}" CHANGELOG.md
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - name: Install the tools
@@ -37,7 +37,7 @@ jobs:
           clients/install-toolchains python3 node
           echo "$PWD/target/clients/bin" >>"$GITHUB_PATH"
       - run: packaging/release.sh
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: dist
           path: target/dist
@@ -51,10 +51,10 @@ jobs:
       contents: write
       packages: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: dist
           path: target/dist
