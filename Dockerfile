@@ -1,9 +1,9 @@
 # Builds payswitch from source (docs/operate/containers.md):
 #   docker build -t payswitch --build-arg PAYSWITCH_COMMIT=$(git rev-parse --short=12 HEAD) .
 #   docker build -t payswitch-sandbox --target sandbox .
-# RUST_IMAGE must have Python 3.11 or later, which is Debian 12's, for packaging/licences.py.
-ARG RUST_IMAGE=docker.io/library/rust:1.100-bookworm
-ARG BASE_IMAGE=docker.io/library/debian:bookworm-slim
+# RUST_IMAGE must have Python 3.11 or later, for packaging/licences.py.
+ARG RUST_IMAGE=docker.io/library/rust:1.100-trixie
+ARG BASE_IMAGE=docker.io/library/debian:trixie-slim
 
 FROM ${RUST_IMAGE} AS build
 # `dev` compiles faster, and is enough for the sandbox.
