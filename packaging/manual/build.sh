@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Builds the manual as the packages ship it: Markdown in target/manual, HTML in target/manual/html.
-# The first run downloads mdBook and Mermaid. It needs npm, and micromamba or cargo.
+# The first run downloads mdBook and Mermaid. It needs cargo and npm.
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/../.."
 # LICENSES.txt has the notices of exactly these versions.
-mdbook_version=0.5.2
+mdbook_version=0.5.4
 mermaid_version=12.4.0
 mermaid_sha256=a8dfc9308a24d5615530800936a4837391746c9c0d9271a4f6e9fc6e45f7eb6f
 tools=$PWD/target/manual-tools html=target/manual/html
@@ -14,14 +14,11 @@ PATH=$tools/mdbook/bin:$PATH
 
 fail() { echo "$0: $*" >&2; exit 1; }
 
+# Unoptimised and without its server, it compiles much sooner.
 install_mdbook() {
   rm -rf "$tools/mdbook"
-  if command -v micromamba >/dev/null; then
-    micromamba create --yes --quiet --prefix "$tools/mdbook" --override-channels --channel conda-forge \
-      "mdbook=$mdbook_version"
-  else
-    cargo install --locked --root "$tools/mdbook" --version "$mdbook_version" mdbook
-  fi
+  cargo install --quiet --locked --debug --no-default-features --features search \
+    --root "$tools/mdbook" --version "$mdbook_version" mdbook
   hash -r
 }
 

@@ -21,6 +21,8 @@ MARKDOWN = HEADINGS | {
     *("a", "blockquote", "br", "code", "del", "div", "em", "hr", "img", "li", "ol", "p", "pre"),
     *("strong", "sub", "sup", "table", "tbody", "td", "th", "thead", "tr", "ul"),
 }
+# The classes of the elements that mdBook puts around an image, so that a click enlarges it.
+IMAGE_ZOOM = {"checkbox-label", "checkbox-img", "img-wrapper"}
 # Each query, with a page that must be among its results.
 SEARCHES = {
     "restore window": "reference/restore-window.html",
@@ -55,7 +57,7 @@ class Page(HTMLParser):
         self.ids.add(values.get("id", ""))
         urls = self.links if tag == "a" else self.resources
         urls.extend(values[name] for name in ("href", "src") if name in values)
-        if self.in_main:
+        if self.in_main and values.get("class") not in IMAGE_ZOOM:
             self.elements.add(tag)
             if tag in HEADINGS:
                 self.heading = values.get("id", "")
