@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # The parts of `.ci/run long`, each of which can have a machine of its own, and their builds.
+# Also `.ci/run mutants`, which is no such part, because it edits the sources and takes hours.
 
 drill_parts=(drills-{1..4})
 # shellcheck disable=SC2034 # .ci/run reads it.
@@ -143,4 +144,52 @@ check_packages() {
   else
     echo "Left out: install what packaging/containers/test.sh needs, and set PAYSWITCH_TEST_CONTAINERS=1."
   fi
+}
+
+cargo_mutants() {
+  target/cargo-mutants/bin/cargo-mutants mutants --in-diff target/mutants/changes.diff "$@"
+}
+
+# cargo-mutants cannot draw a sample, but a shard can be as small as one mutant. In place, it reuses
+# the tests' build. Its exit codes 2 and 3 mean that the mutant has survived, or that a test hung.
+try_mutant() { # INDEX TOTAL [OPTIONS]
+  PROPTEST_MAX_SHRINK_ITERS=0 PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 \
+    cargo_mutants --shard "$1/$2" --output "target/mutants/$1" --in-place --baseline skip --caught --unviable "${@:3}" ||
+    [[ $? = [23] ]]
+}
+
+mutants_with() { # OUTCOME...
+  local outcome
+  for outcome; do find target/mutants -path "*/mutants.out/$outcome.txt" -exec cat {} +; done
+}
+
+sample_mutants() {
+  local crates=(switch switch-{admin,base,channel,engine,http,replica,worker}) size=${MUTANTS:-60}
+  local unit_tests=(cargo test --locked --lib --quiet "${crates[@]/#/--package=}") total index limit tried=0 caught
+  step "installation of cargo-mutants"
+  cargo install --quiet --locked --root target/cargo-mutants --version 27.1.0 cargo-mutants
+  rm -rf target/mutants && mkdir target/mutants
+  git diff --no-ext-diff --no-color --src-prefix=a/ --dst-prefix=b/ "${MUTANTS_SINCE:-$(<.ci/last-release)}" -- '*.rs' >target/mutants/changes.diff
+  total=$(cargo_mutants --list | wc -l)
+  [ "$total" != 0 ] || { echo "The changes have no mutants." >&2; return 1; }
+  step "build of the unit tests"
+  "${unit_tests[@]}" --no-run
+  step "unit tests without a mutant"
+  limit=$SECONDS
+  "${unit_tests[@]}"
+  limit=$((2 * (SECONDS - limit) + 20))
+  step "$size of $total mutants"
+  for index in $(shuf -i "0-$((total - 1))"); do
+    try_mutant "$index" "$total" --timeout "$limit"
+    # The other crates take much longer to build, so only a survivor meets their tests.
+    [ ! -s "target/mutants/$index/mutants.out/missed.txt" ] ||
+      try_mutant "$index" "$total" --timeout "$limit" "${crates[@]/#/--test-package=}"
+    tried=$(mutants_with caught timeout missed | wc -l)
+    [ "$tried" -lt "$size" ] || break
+  done
+  [ "$tried" != 0 ] || { echo "No mutant compiles." >&2; return 1; }
+  caught=$(mutants_with caught timeout | wc -l)
+  mutants_with missed | sed 's/^/Survived: /'
+  echo "The tests caught $caught of $tried mutants ($((100 * caught / tried))%), $(mutants_with timeout | wc -l) of them by a timeout."
+  [ "$caught" = "$tried" ]
 }
