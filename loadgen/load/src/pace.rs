@@ -14,6 +14,7 @@ use rustix::time::{
 };
 use std::cell::Cell;
 use std::io;
+use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -178,7 +179,8 @@ fn nanos(duration: Duration) -> u64 {
 /// Sleeps repeatedly, and records how late each wake-up within the span is.
 fn measure_stalls(start: Instant, from_ns: u64, until_ns: u64, stop: &AtomicBool) -> Stalls {
     let mut stalls = Stalls::default();
-    tighten_timer_slack();
+    // The default slack is 50 us. If the kernel denies this, wake-ups are a little later.
+    let _ = rustix::thread::set_current_timer_slack(Some(NonZeroU64::MIN));
     let mut now_ns = elapsed_ns(start);
     while now_ns < until_ns && !stop.load(Ordering::Relaxed) {
         let sleep_ns = match from_ns.checked_sub(now_ns) {
@@ -199,15 +201,6 @@ fn measure_stalls(start: Instant, from_ns: u64, until_ns: u64, stop: &AtomicBool
 fn elapsed_ns(start: Instant) -> u64 {
     // The cast is safe: a u64 holds 584 years of nanoseconds.
     Instant::now().saturating_duration_since(start).as_nanos() as u64
-}
-
-/// Removes this thread's timer slack of 50 us. If the kernel denies that, wake-ups are a little
-/// later, which the lateness histogram shows.
-fn tighten_timer_slack() {
-    let thread = std::fs::read_link("/proc/thread-self").unwrap_or_default();
-    if let Some(id) = thread.file_name().and_then(|id| id.to_str()) {
-        drop(std::fs::write(format!("/proc/{id}/timerslack_ns"), "1"));
-    }
 }
 
 #[cfg(test)]

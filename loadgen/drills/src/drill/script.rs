@@ -13,6 +13,7 @@ use super::scenarios::risk::{Freezes, Planted};
 use super::scenarios::steady::{LeaderChanges, Sizes};
 use super::scenarios::wallet_down::Rerouting;
 use crate::stage::Stage;
+use futures_util::future::join_all;
 use loadgen_cluster::STATUS_AGE;
 use loadgen_common::rng::Stream;
 use loadgen_common::{Exit, Failure};
@@ -20,8 +21,6 @@ use loadgen_load::measure::sales::Sales;
 use loadgen_load::plan::schedule::Arrival;
 use serde::Serialize;
 use std::cell::{Cell, RefCell};
-use std::future::{Future, poll_fn};
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 /// Minimum load before the first fault.
@@ -472,33 +471,6 @@ impl<'a> Script<'a> {
     }
 }
 
-/// Runs all futures concurrently on this task, and returns their results in order.
-pub(super) async fn join_all<T>(futures: Vec<impl Future<Output = T>>) -> Vec<T> {
-    enum Slot<F, T> {
-        Running(F),
-        Done(T),
-    }
-    let mut slots: Vec<_> =
-        futures.into_iter().map(|future| Slot::Running(Box::pin(future))).collect();
-    poll_fn(|context| {
-        let mut all = true;
-        for slot in &mut slots {
-            let Slot::Running(future) = slot else { continue };
-            match future.as_mut().poll(context) {
-                Poll::Ready(done) => *slot = Slot::Done(done),
-                Poll::Pending => all = false,
-            }
-        }
-        if all { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    let done = |slot| match slot {
-        Slot::Done(done) => Some(done),
-        Slot::Running(_) => None,
-    };
-    slots.into_iter().filter_map(done).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -521,20 +493,5 @@ mod tests {
         let expected = |seconds| arrival.expected(100.0, Duration::from_secs(seconds));
         assert_eq!((expected(2), expected(5), expected(6)), (200.0, 2_000.0, 2_100.0));
         assert_eq!(timing.arrival(&Sequence::Twice(Action::Kill)).ok(), Some(Arrival::Poisson));
-    }
-
-    #[tokio::test]
-    async fn faults_that_overlap_run_at_the_same_time() {
-        // The first ends only if the second runs beside it.
-        let met = tokio::sync::Notify::new();
-        let notify = &met;
-        let one = |number: u32| async move {
-            match number {
-                1 => notify.notified().await,
-                _ => notify.notify_one(),
-            }
-            number
-        };
-        assert_eq!(join_all(vec![one(1), one(2), one(3)]).await, [1, 2, 3]);
     }
 }

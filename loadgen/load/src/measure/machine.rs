@@ -60,8 +60,7 @@ pub(crate) fn command() -> String {
         command.push_str(&quoted(&arg));
     }
     if command.len() > COMMAND_MAX {
-        let end = (0..=COMMAND_MAX).rev().find(|at| command.is_char_boundary(*at)).unwrap_or(0);
-        command.truncate(end);
+        command.truncate(command.floor_char_boundary(COMMAND_MAX));
         command.push('…');
     }
     command

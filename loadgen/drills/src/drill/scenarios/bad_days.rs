@@ -12,11 +12,12 @@ mod tests;
 use super::slow_providers::{BALANCED_MAX, SHARDS};
 use crate::drill::action::{Needs, Sequence};
 use crate::drill::catalogue::{self, Drill};
-use crate::drill::script::{Fault, Script, join_all};
+use crate::drill::script::{Fault, Script};
 use crate::drill::targets::Targets;
 use crate::peak::{self, Product, SaleOutcome, SaleStream, Traffic};
 use crate::sandbox::setup::{retry, set_webhook};
 use crate::stage::{Extras, Stage};
+use futures_util::future::join_all;
 use loadgen_cluster::{DedicatedRoute, Deployment, ProviderSetup};
 use loadgen_common::{Failure, admin};
 use loadgen_simulators::web::ledger::instance_dir;
@@ -137,7 +138,7 @@ impl Script<'_> {
             let mut fault = self.begin(0, format!("round {number}")).await;
             let before = elections(&self.stage.deployment).await?;
             let running = lanes.iter().map(|lane| lane.run(self.stage, &traffic));
-            let receipts = join_all(running.collect()).await;
+            let receipts = join_all(running).await;
             let after = elections(&self.stage.deployment).await?;
             for (lane, receipts) in lanes.iter().zip(receipts) {
                 let shards = lane.shards.iter().map(|shard| usize::from(*shard));

@@ -9,8 +9,9 @@ mod tab;
 
 use crate::drill::action::{Needs, Sequence};
 use crate::drill::catalogue::{self, Drill};
-use crate::drill::script::{Fault, Script, join_all};
+use crate::drill::script::{Fault, Script};
 use crate::drill::targets::Targets;
+use futures_util::future::join_all;
 use loadgen_cluster::{MANUAL_PAYERS, ProviderSetup};
 use loadgen_common::rng::Stream;
 use loadgen_common::{Exit, Failure};
@@ -129,7 +130,7 @@ impl Script<'_> {
             self.kill(victim, hold).await.inspect(|_| is_healed.set(true))
         };
         let payers = async {
-            let ends = join_all((0..PAYERS).map(|_| shared.pay_links(&is_healed)).collect()).await;
+            let ends = join_all((0..PAYERS).map(|_| shared.pay_links(&is_healed))).await;
             ends.into_iter().collect::<Result<(), Failure>>()
         };
         let (fault, ()) = tokio::try_join!(kill, payers)?;
@@ -176,7 +177,7 @@ impl Shared {
     async fn pay_link(&self, link: &str) -> Result<(), Failure> {
         let url = self.shops.create(link).await?;
         let race = Race::new(self, url.trim_start_matches(self.servers[0].as_str()));
-        let tabs = join_all((0..TABS).map(|index| Tab::new(&race, index).run()).collect()).await;
+        let tabs = join_all((0..TABS).map(|index| Tab::new(&race, index).run())).await;
         tabs.into_iter().collect::<Result<(), Failure>>()?;
         let seen = race.finish().await;
         let is_reported = self.shops.reports(link, &seen.paid).await?;
