@@ -61,6 +61,17 @@ fn days_and_times_of_day_have_few_forms() {
 }
 
 #[test]
+fn a_leap_second_and_any_number_of_decimals_are_read() {
+    let at = |text: &str| parse_time(text, 0, &Zone::Fixed(0)).map(|time| time.start);
+    assert_eq!(at("2026-12-17T00:00:01.234999999999Z"), Ok(MIDNIGHT + 1_234));
+    assert_eq!(at("2016-12-31T23:59:60Z"), Ok(1_483_228_799_999));
+    assert_eq!(at("2016-12-31T23:59:60.5Z"), Ok(1_483_228_799_999));
+    for bad in ["30T23:59:60", "31T23:58:60", "31T00:00:01.", "31T00:00:01.123456789x"] {
+        assert!(at(&format!("2016-12-{bad}")).is_err(), "{bad}");
+    }
+}
+
+#[test]
 fn an_invalid_parameter_is_rejected_with_its_name_and_the_cause() {
     for (query, message) in [
         ("from=03/04/2026", "from: \"03/04/2026\": write the year first"),
