@@ -214,9 +214,12 @@ mod tests {
         let webhooks = ["M77", r#"M78\"} 0"#].map(|name| ShortText::new(name.as_bytes()).unwrap());
         let later = Instant::now() + Duration::from_secs(3_600);
         site.stalls.record(&Stalled::new(webhooks, false), later);
-        for (to, end) in
-            [("channel M77", 10), ("gateways", 5), ("channel M78", 9), ("access by M79", 11)]
-        {
+        for (to, end) in [
+            ("channel M77", 10),
+            ("gateways", 5),
+            ("channel M78 webhook=", 9),
+            ("access by M79", 11),
+        ] {
             let expiry =
                 CertificateExpiry { shown_to: to.into(), certificate: Some(end), ca: None };
             site.certificates.lock().unwrap().push(expiry);
