@@ -99,6 +99,12 @@ mod tests {
     }
 
     #[test]
+    fn no_cell_controls_the_terminal() {
+        let rows = [vec!["a\nb\u{1b}\u{202e}".to_owned()]];
+        assert_eq!(table(&["ID"], &rows), "ID\na\\u000ab\\u001b\\u202e\n");
+    }
+
+    #[test]
     fn amounts_and_times_are_human_readable() {
         assert_eq!(amount(123_456, "CNY"), "1234.56");
         assert_eq!([amount(70, "JPY"), amount(70, "KWD"), amount(70, "")], ["70", "0.070", "70"]);
