@@ -181,14 +181,22 @@ fn parse_instant(date: &str, clock: &str, default: &Zone) -> Result<u64, &'stati
     let zone = if zone.is_empty() { default } else { &Zone::Fixed(parse_offset(zone)?) };
     let hour = if clock.find(':') == Some(1) { "0" } else { "" };
     let seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
-    let clock = format!("{hour}{clock}{seconds}");
-    // The parser also accepts single digits, and 60 seconds.
-    let time = Time::strptime("%T%.f", &clock).ok();
-    let time = time
-        .filter(|time| clock.starts_with(&time.strftime("%T").to_string()))
+    let time = parse_clock(&format!("{hour}{clock}{seconds}"), days.start)
         .ok_or("expected a time of day from 00:00 to 23:59:59 after the date")?;
     let local = days.start.date().to_datetime(time);
     Ok(zone.instant_ms(local.duration_since(EPOCH).as_millis() as i64))
+}
+
+/// Parses a time of day as in RFC 3339. A leap second counts as the end of the second before it.
+fn parse_clock(clock: &str, day: Day) -> Option<Time> {
+    let (whole, decimals) = clock.split_once('.').unwrap_or((clock, "0"));
+    // The parser reads at most nine decimals, and also accepts single digits and 60 seconds.
+    let time = Time::strptime("%T%.f", format!("{whole}.{decimals:.9}")).ok()?;
+    match whole {
+        _ if !decimals.bytes().all(|byte| byte.is_ascii_digit()) => None,
+        "23:59:60" if day == day.last_of_month() => Some(Time::MAX),
+        _ => (time.strftime("%T").to_string() == whole).then_some(time),
+    }
 }
 
 fn digits(text: &str) -> Option<u32> {
