@@ -60,7 +60,7 @@ fn metrics(page: &str) -> String {
     for family in lines.chunk_by(|_, next| !next.starts_with('#')) {
         let mut hidden = Vec::new();
         for line in family {
-            match private.iter().find_map(|it| Some(line.find(it.as_str())? + it.len())) {
+            match private.iter().filter_map(|it| Some(line.find(it.as_str())? + it.len())).min() {
                 Some(at) => hidden.extend(value(line).map(|value| (value, &line[..at]))),
                 None => public.push_str(line),
             }
