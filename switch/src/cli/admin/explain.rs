@@ -5,7 +5,6 @@ use super::show::{Screen, amount, percent_encode, table, time};
 use super::{Exit, Failure, timeline};
 use crate::admin::api::{Explain, Hit, Lookup, UnusedLink};
 use crate::admin::client::{Client, ClientError};
-use crate::engine::text::Printable;
 use clap::Args;
 use protocol::id::{MchId, OutTradeNo};
 use serde::Serialize;
@@ -117,7 +116,7 @@ fn text(Found { lookup, story }: &Found, records: bool) -> String {
 fn link_rows(links: &[UnusedLink]) -> String {
     let row = |link: &UnusedLink| {
         let money = format!("{} {}", amount(link.amount, &link.currency), link.currency);
-        let [store, subject] = [&link.store, &link.subject].map(|it| Printable(it).to_string());
+        let (store, subject) = (link.store.clone(), link.subject.clone());
         vec![link.mch_id.clone(), link.state.clone(), money, time(link.expires_ms), store, subject]
     };
     let head = ["merchant", "link", "amount", "expires", "store", "subject"];

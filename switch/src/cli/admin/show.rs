@@ -41,10 +41,11 @@ impl<W: Write> Screen<'_, W> {
 }
 
 /// Formats a table without borders or wrapping, so that IDs can be copied. Numbers are
-/// right-aligned.
+/// right-aligned, and control characters in the rows are escaped.
 pub(in crate::cli) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_header(head).add_rows(rows);
+    let cells = rows.iter().map(|row| row.iter().map(|cell| Printable(cell)));
+    table.load_style(presets::NOTHING).set_header(head).add_rows(cells);
     let is_number = |cell: &str| cell.bytes().all(|it| it.is_ascii_digit() || b"-.".contains(&it));
     for (at, column) in table.column_iter_mut().enumerate() {
         column.set_padding((0, 2));

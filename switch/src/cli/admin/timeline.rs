@@ -159,7 +159,7 @@ fn timeline_table(records: &[ExplainRecord], raw: bool) -> String {
         let (at, kind) = (time(it.at_ms), it.kind.clone());
         match raw {
             true => vec![it.index.to_string(), it.term.to_string(), at, kind, it.text.clone()],
-            false => vec![at, record_name(it, records), Printable(&it.sentence).to_string()],
+            false => vec![at, record_name(it, records), it.sentence.clone()],
         }
     };
     let head: &[&str] = match raw {
@@ -170,9 +170,7 @@ fn timeline_table(records: &[ExplainRecord], raw: bool) -> String {
 }
 
 fn response_table(responses: &[ProviderResponse]) -> String {
-    let row = |it: &ProviderResponse| {
-        vec![time(it.at_ms), it.channel.clone(), Printable(&it.text).to_string()]
-    };
+    let row = |it: &ProviderResponse| vec![time(it.at_ms), it.channel.clone(), it.text.clone()];
     let rows: Vec<_> = responses.iter().map(row).collect();
     table(&["time", "channel", "provider's response to this site"], &rows)
 }

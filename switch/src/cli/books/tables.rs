@@ -58,7 +58,7 @@ fn row(record: &BookRecord) -> Vec<String> {
         match record.tags.as_ref().map(|tags| tags.as_json()) {
             None => "(unknown)".into(),
             Some("{}") => String::new(),
-            Some(json) => Printable(json).to_string(),
+            Some(json) => json.into(),
         },
     ]
 }
@@ -110,7 +110,7 @@ fn start_zone(totals: &Totals) -> TimeZone {
 
 fn name(group: &Group) -> String {
     match &group.group {
-        Some(name) => Printable(name).to_string(),
+        Some(name) => name.clone(),
         None if group.tags_unknown => "(unknown)".into(),
         None => "(none)".into(),
     }
