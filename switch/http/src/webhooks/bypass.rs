@@ -35,13 +35,14 @@ pub(super) struct Bypass {
     /// Whether a request has hung since the queue was last empty. If so, [`BATCH_MS`] is ignored:
     /// the newest event may bypass the window even if it is close in time to those in flight.
     pub(super) is_stuck: bool,
+    /// Whether the last spaced request searched the queue, instead of taking its first event.
+    has_searched: bool,
 }
 
 impl Bypass {
     pub(super) fn stamp(&self, event: &Event) -> Stamp {
-        let is_sale = event.state == OrderState::Paid && event.refund_state == RefundState::None;
         let is_other = self.failed_merchant.is_some_and(|failed| failed != event.mch_id);
-        Stamp { class: usize::from(is_sale) + 2 * usize::from(is_other), at_ms: event.at_ms }
+        Stamp { class: usize::from(is_sale(event)) + 2 * usize::from(is_other), at_ms: event.at_ms }
     }
 
     /// Returns the queue position of the event that may bypass the window. If requests are spaced,
@@ -64,6 +65,16 @@ impl Bypass {
         last.filter(|(_, it)| passes(*it)).max_by_key(|(_, it)| it.at_ms).map(|(at, _)| at)
     }
 
+    /// Returns the queue position of a spaced request's event. Every second request takes the event
+    /// that is least like the first, or a rejected backlog would cost it a second for each event.
+    pub(super) fn choose_spaced<'a>(&mut self, waiting: impl Iterator<Item = &'a Event>) -> usize {
+        self.has_searched = !self.has_searched;
+        let mut waiting = waiting.enumerate().peekable();
+        let Some(&(_, first)) = waiting.peek().filter(|_| self.has_searched) else { return 0 };
+        let likeness = |it: &Event| (it.mch_id == first.mch_id, is_sale(it) == is_sale(first));
+        waiting.min_by_key(|&(_, it)| likeness(it)).map_or(0, |(at, _)| at)
+    }
+
     pub(super) fn start(&mut self, stamp: Stamp) {
         self.is_busy[stamp.class] = true;
     }
@@ -74,4 +85,8 @@ impl Bypass {
             self.failed_ms[stamp.class] = stamp.at_ms;
         }
     }
+}
+
+fn is_sale(event: &Event) -> bool {
+    event.state == OrderState::Paid && event.refund_state == RefundState::None
 }

@@ -113,9 +113,14 @@ impl Queue {
         self.backoff.is_resting() || self.in_flight.len() >= self.pace.window()
     }
 
-    fn start(&mut self, key: Key, lane: Lane, position: usize) -> Option<Job> {
+    fn start(&mut self, key: Key, lane: Lane, mut position: usize) -> Option<Job> {
+        let is_bypass = self.is_window_full();
+        // The search reads the whole queue, and `next` runs for every new event.
+        if self.backoff.is_spaced() && !is_bypass {
+            position = self.bypass.choose_spaced(self.waiting.iter().map(|(it, _)| &it.event));
+        }
         let (payload, retries) = self.waiting.remove(position)?;
-        let (stamp, is_bypass) = (self.bypass.stamp(&payload.event), self.is_window_full());
+        let stamp = self.bypass.stamp(&payload.event);
         if is_bypass {
             self.bypass.start(stamp);
         }
@@ -181,6 +186,7 @@ impl<R> Queues<R> {
         });
         if !key.is_file() {
             (queue.pace, queue.is_slow) = (Pace::default().slowed(), false);
+            queue.backoff = Backoff::default();
         }
         queue.pace.set_limit(target.sender.limits.per_webhook);
         queue.target = target;
