@@ -120,8 +120,22 @@ impl Subscription {
         acks.acknowledge(receipt.event_id).await.ok_or(ClientError::ConnectionLost)
     }
 
-    /// Adds the report of a request to a stored webhook to the next [`Self::flush`]. Call it before
-    /// the acknowledgement.
+    /// Reports a request to a stored webhook, with the cause of a failure. Call it before the
+    /// acknowledgement. Cancel-safe.
+    ///
+    /// # Errors
+    /// [`ClientError::ConnectionLost`]: the report is lost.
+    pub async fn report(
+        &mut self,
+        receipt: Receipt,
+        attempt: &DeliveryAttempt,
+        cause: Option<DeliveryCause>,
+    ) -> Result<(), ClientError> {
+        self.buffer_report(receipt, attempt, cause);
+        self.flush(receipt).await
+    }
+
+    /// Adds a report to the next [`Self::flush`].
     pub fn buffer_report(
         &mut self,
         receipt: Receipt,

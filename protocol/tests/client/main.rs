@@ -10,7 +10,10 @@ use protocol::client::{Client, ClientConfig, ClientError, ConnectError, LinkErro
 use protocol::client::{Site, TlsError, WithParts};
 use protocol::code::{CloseCode, Code, Method, Scene};
 use protocol::id::{MchId, OutRefundNo, OutTradeNo, TransactionId};
-use protocol::message::{Auth, OrderRef, OrderReply, OrderRequest, Pay, QueryRefund, Refund, Tags};
+use protocol::message::{
+    Auth, DeliveryAttempt, DeliveryCause, DeliveryResult, OrderRef, OrderReply, OrderRequest, Pay,
+    QueryRefund, Refund, Tags,
+};
 use protocol::money::{Amount, Currency};
 use protocol::sign::{MerchantKey, SigningKey};
 use site::{Act, Ca, Cluster, Script, always, event, paid, refunded, until};
@@ -550,6 +553,18 @@ async fn events_come_and_are_acknowledged_across_lost_connections() {
         assert_eq!(found, event());
     }
     assert_eq!(subscription.next().await, Err(ClientError::ShutDown));
+}
+
+#[tokio::test]
+async fn a_failed_delivery_is_reported_at_once_with_its_cause() {
+    let cluster = Cluster::start(vec![always(Act::Done)]);
+    let client = cluster.client().await;
+    let mut subscription = client.subscribe(TIMEOUT).await.unwrap();
+    let (_, receipt) = subscription.next().await.unwrap();
+    let result = DeliveryResult::Connect;
+    let attempt = DeliveryAttempt { event_id: 77, at_ms: 1, duration_ms: 2, status: 0, result };
+    subscription.report(receipt, &attempt, Some(DeliveryCause::Refused)).await.unwrap();
+    until(|| *cluster.sites[0].causes.lock().unwrap() == [DeliveryCause::Refused]).await;
 }
 
 /// Each site sends the events of the shards that it leads, and gets acknowledgements only for its

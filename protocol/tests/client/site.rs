@@ -5,8 +5,8 @@ use protocol::code::{CloseCode, Code, OrderState, Reason, RefundState};
 use protocol::frame::{self, Header, Splitter};
 use protocol::id::{MchId, OutTradeNo, ShortText, TransactionId};
 use protocol::message::{
-    Ack, Event, FieldAtFault, ForcedQuorum, GoAway, Hello, Leader, Leaders, OrderReply, Ping,
-    RefundReply, Subscribe, Throttle, kind,
+    Ack, DeliveryCause, Event, FieldAtFault, ForcedQuorum, GoAway, Hello, Leader, Leaders,
+    OrderReply, Ping, RefundReply, Subscribe, Throttle, kind,
 };
 use protocol::money::Currency;
 use quinn::crypto::rustls::QuicServerConfig;
@@ -91,6 +91,8 @@ pub struct FakeSite {
     /// Releases the held responses.
     pub release: Notify,
     acknowledged: Mutex<Vec<u64>>,
+    /// The causes of the failed deliveries that were reported.
+    pub causes: Mutex<Vec<DeliveryCause>>,
     connections: Mutex<Vec<quinn::Connection>>,
     closed: Mutex<Vec<quinn::ConnectionError>>,
 }
@@ -117,6 +119,7 @@ impl FakeSite {
             deadline_ms: AtomicU32::new(50_000),
             release: Notify::new(),
             acknowledged: Mutex::default(),
+            causes: Mutex::default(),
             connections: Mutex::default(),
             closed: Mutex::default(),
         }
@@ -374,6 +377,7 @@ fn react(
     let correlation = header.correlation;
     match header.kind {
         kind::PING => {
+            site.causes.lock().unwrap().extend(DeliveryCause::of_ping(body));
             Ping::decode(body).unwrap().pong(5).encode_frame(correlation, out);
             return true;
         }
