@@ -160,6 +160,12 @@ func TestThreeResults(t *testing.T) {
 	}
 }
 
+func TestLargeResponseIsNotBlamedOnTheRequest(t *testing.T) {
+	huge := respond(200, "application/json", paidBody+strings.Repeat(" ", responseMax))
+	_, err := connect(t, serve(t, huge, expired)).Pay(t.Context(), purchase)
+	expect(t, fmt.Sprint(err), "payswitch: outcome unknown, last response EXPIRED: the response exceeds 262144 bytes")
+}
+
 func TestRetriesKeepTheContent(t *testing.T) {
 	sent := make(chan string, 3)
 	record := func(next http.HandlerFunc) http.HandlerFunc {
