@@ -2,6 +2,7 @@ package payswitch
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"mime"
@@ -25,6 +26,10 @@ func readResponse(response *http.Response, r *call.Request, result any) *call.Fa
 		limit = pageMax
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(nil, response.Body, limit))
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		// Its text blames the request, which would suggest that no money moved.
+		err = fmt.Errorf("the response exceeds %d bytes", limit)
+	}
 	if err != nil {
 		return call.Unanswered(err)
 	}
