@@ -29,12 +29,11 @@ public final class Gateway {
     try (var client = PayswitchClient.builder(quic).keys(keys::get).failFast(true).build()) {
       var outcome = new CompletableFuture<Event>();
       // Returning acknowledges an event, so a real gateway stores every one here.
-      quic.subscribe(
-          event -> {
-            if (event.getOutTradeNo().equals(args[2])) {
-              outcome.complete(event);
-            }
-          });
+      quic.subscribe(event -> {
+        if (event.getOutTradeNo().equals(args[2])) {
+          outcome.complete(event);
+        }
+      });
       client.pay(
           new PaymentRequest("M000001", args[2], 1250, "CNY")
               .method(Method.CARD, Scene.WEB)

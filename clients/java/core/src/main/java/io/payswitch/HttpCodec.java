@@ -141,9 +141,8 @@ final class HttpCodec {
 
   private static String query(Request request) {
     var query = new StringJoiner("&", "?", "").setEmptyValue("");
-    request.filters.forEach(
-        (name, value) ->
-            query.add(URLEncoder.encode(name, UTF_8) + "=" + URLEncoder.encode(value, UTF_8)));
+    request.filters.forEach((name, value) ->
+        query.add(URLEncoder.encode(name, UTF_8) + "=" + URLEncoder.encode(value, UTF_8)));
     return query.toString();
   }
 
@@ -154,8 +153,7 @@ final class HttpCodec {
     body.replace("notify", true);
     body.computeIfPresent("reason", (_, wire) -> Text.decode((String) wire));
     body.computeIfPresent("description", (_, wire) -> Text.decode((String) wire));
-    body.computeIfPresent(
-        "client_ip", (_, hex) -> ((String) hex).replaceAll("....(?!$)", "$0:"));
+    body.computeIfPresent("client_ip", (_, hex) -> ((String) hex).replaceAll("....(?!$)", "$0:"));
     if (request.op == Op.AUTHORISE) {
       body.put("capture", "manual");
     }

@@ -68,16 +68,15 @@ public final class HttpTransport implements Transport {
   public CompletableFuture<Reply> send(Attempt attempt) {
     int server = attempt.avoidServer() == 0 ? preferred.get() : after(attempt.avoidServer());
     CompletableFuture<Reply> result = exchange(urls.get(server - 1), attempt);
-    return result.thenApply(
-        reply -> {
-          if (reply.value == null && reply.again == Again.SAME) {
-            reply.failedServer = server;
-            if (reply.code == null || !Call.LIMITS.contains(reply.code)) {
-              preferred.compareAndSet(server, after(server));
-            }
-          }
-          return reply;
-        });
+    return result.thenApply(reply -> {
+      if (reply.value == null && reply.again == Again.SAME) {
+        reply.failedServer = server;
+        if (reply.code == null || !Call.LIMITS.contains(reply.code)) {
+          preferred.compareAndSet(server, after(server));
+        }
+      }
+      return reply;
+    });
   }
 
   private int after(int server) {
@@ -91,16 +90,15 @@ public final class HttpTransport implements Transport {
     var exchange = http.sendAsync(HttpCodec.request(url, token, attempt, upload), download);
     // The request's own timeout ends when the headers arrive.
     var limited = exchange.copy().orTimeout(attempt.timeoutMs(), TimeUnit.MILLISECONDS);
-    return limited.handle(
-        (response, error) -> {
-          if (error != null) {
-            exchange.cancel(true); // closes the connection after a timeout
-            return failure(url, error, attempt, upload);
-          }
-          Reply reply = HttpCodec.reply(attempt.request(), response);
-          reply.inDoubt |= upload.transmissions.get() > 1;
-          return reply;
-        });
+    return limited.handle((response, error) -> {
+      if (error != null) {
+        exchange.cancel(true); // closes the connection after a timeout
+        return failure(url, error, attempt, upload);
+      }
+      Reply reply = HttpCodec.reply(attempt.request(), response);
+      reply.inDoubt |= upload.transmissions.get() > 1;
+      return reply;
+    });
   }
 
   private static Reply failure(String url, Throwable error, Attempt attempt, CountedBody upload) {

@@ -341,11 +341,10 @@ class HttpClientTest {
         Duration.ofHours(2),
         assertThrows(RejectedException.class, () -> client.pay(order)).getRetryAfter());
     for (String pause : List.of("7200", "Fri, 1 Jan 2100 00:00:00 GMT")) {
-      expect(
-          exchange -> {
-            exchange.getResponseHeaders().add("Retry-After", pause);
-            respond(503, "text/html", "").handle(exchange);
-          });
+      expect(exchange -> {
+        exchange.getResponseHeaders().add("Retry-After", pause);
+        respond(503, "text/html", "").handle(exchange);
+      });
       assertThrows(OutcomeUnknownException.class, () -> client.pay(order));
     }
     assertEquals(3, requests.size());
@@ -519,9 +518,8 @@ class HttpClientTest {
     assertEquals(List.of("mine"), headers.get(2).get("X-Request-Id"));
     assertNull(headers.get(2).get("traceparent"));
     Map.of("Authorization", "x", "Payswitch-Signature", "x", "a b", "x", "a", "x\r\ny: z")
-        .forEach(
-            (name, value) ->
-                assertThrows(IllegalArgumentException.class, () -> client.withHeader(name, value)));
+        .forEach((name, value) ->
+            assertThrows(IllegalArgumentException.class, () -> client.withHeader(name, value)));
   }
 
   @Test

@@ -183,9 +183,8 @@ final class Cluster {
       connection.send(exchange);
     } else {
       var detail = new StringJoiner("; ");
-      sites.forEach(
-          (id, site) ->
-              detail.add("site " + id + ": " + Objects.toString(site.failure, "not ready")));
+      sites.forEach((id, site) ->
+          detail.add("site " + id + ": " + Objects.toString(site.failure, "not ready")));
       exchange.result.complete(Reply.unsent("NO_SITE", Again.SAME, detail.toString(), null));
     }
   }

@@ -71,14 +71,13 @@ final class Connection {
 
   /** Continues after a step whose failure ends the connection. */
   void onSuccess(Future<?> step, Runnable next) {
-    step.addListener(
-        done -> {
-          if (done.isSuccess()) {
-            next.run();
-          } else {
-            close(done.cause());
-          }
-        });
+    step.addListener(done -> {
+      if (done.isSuccess()) {
+        next.run();
+      } else {
+        close(done.cause());
+      }
+    });
   }
 
   void onSocket(Channel socket) {

@@ -136,12 +136,11 @@ public final class QuicTransport implements Transport {
     }
     rejectSubmitted();
     cluster.subscriptions.forEach(Subscription::close);
-    cluster.loop.execute(
-        () -> {
-          cluster.close();
-          // Queued behind the connections' last packets.
-          cluster.loop.execute(() -> group.shutdownGracefully(0, 1, TimeUnit.SECONDS));
-        });
+    cluster.loop.execute(() -> {
+      cluster.close();
+      // Queued behind the connections' last packets.
+      cluster.loop.execute(() -> group.shutdownGracefully(0, 1, TimeUnit.SECONDS));
+    });
     if (!cluster.loop.inEventLoop()) {
       group.terminationFuture().awaitUninterruptibly(2, TimeUnit.SECONDS);
     }

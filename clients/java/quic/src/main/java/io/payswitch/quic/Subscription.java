@@ -88,16 +88,15 @@ public final class Subscription implements AutoCloseable {
     void open() {
       Future<QuicStreamChannel> opening =
           connection.openStream(new FrameReader(this::onFrame, this::end));
-      opening.addListener(
-          done -> {
-            if (done.isSuccess()) {
-              stream = opening.getNow();
-              correlation = connection.nextCorrelation();
-              write(Frames.simple(Frames.SUBSCRIBE, correlation));
-            } else {
-              end(done.cause());
-            }
-          });
+      opening.addListener(done -> {
+        if (done.isSuccess()) {
+          stream = opening.getNow();
+          correlation = connection.nextCorrelation();
+          write(Frames.simple(Frames.SUBSCRIBE, correlation));
+        } else {
+          end(done.cause());
+        }
+      });
     }
 
     private void onFrame(int kind, long unused, ByteBuf body) {

@@ -66,17 +66,16 @@ class CodecTest {
 
   private static void checkRequest(Map<String, String> v) {
     var request = new Request(op(kind(v)), v.get("mch_id"), v.get("out_trade_no"));
-    v.forEach(
-        (name, value) -> {
-          if (name.startsWith("tag.")) {
-            request.tagged(Map.of(name.substring(4), value));
-          } else if (name.matches("amount|time_expire|transaction_id|refresh|finish")) {
-            request.put(name, value.equals("0") ? null : Long.valueOf(value), true);
-          } else if (name.matches("currency|method|scene|client_ip|payer_token|device_id|notify")
-              || name.matches("out_.*_no|reason|description|receiver")) {
-            request.put(name, value.matches("0{32}") ? null : value, true);
-          }
-        });
+    v.forEach((name, value) -> {
+      if (name.startsWith("tag.")) {
+        request.tagged(Map.of(name.substring(4), value));
+      } else if (name.matches("amount|time_expire|transaction_id|refresh|finish")) {
+        request.put(name, value.equals("0") ? null : Long.valueOf(value), true);
+      } else if (name.matches("currency|method|scene|client_ip|payer_token|device_id|notify")
+          || name.matches("out_.*_no|reason|description|receiver")) {
+        request.put(name, value.matches("0{32}") ? null : value, true);
+      }
+    });
     var keys =
         Stream.of("key", "second.key")
             .filter(v::containsKey)

@@ -119,11 +119,10 @@ final class FakeSite implements AutoCloseable {
       var stream =
           ((QuicChannel) context.channel())
               .createStream(QuicStreamType.UNIDIRECTIONAL, new ChannelInboundHandlerAdapter());
-      stream.addListener(
-          done -> {
-            control = stream.getNow();
-            control.writeAndFlush(hello.copy());
-          });
+      stream.addListener(done -> {
+        control = stream.getNow();
+        control.writeAndFlush(hello.copy());
+      });
     }
 
     @Override

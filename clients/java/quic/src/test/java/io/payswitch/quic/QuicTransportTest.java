@@ -404,11 +404,10 @@ class QuicTransportTest {
     connect();
     var gate = new CountDownLatch(1);
     var handled = new CountDownLatch(2000);
-    transport.subscribe(
-        event -> {
-          gate.await();
-          handled.countDown();
-        });
+    transport.subscribe(event -> {
+      gate.await();
+      handled.countDown();
+    });
     ChannelFuture blocked = one.received.take().respond(largeEvents(2000));
     try {
       // Without the pause, the earlier and shorter stream would finish first.

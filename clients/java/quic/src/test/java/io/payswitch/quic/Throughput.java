@@ -62,11 +62,10 @@ final class Throughput {
               .timeExpire(expiry);
       client
           .payAsync(request)
-          .whenComplete(
-              (payment, error) -> {
-                paid.addAndGet(error == null && payment.getState() == PaymentState.PAID ? 1 : 0);
-                slots.release();
-              });
+          .whenComplete((payment, error) -> {
+            paid.addAndGet(error == null && payment.getState() == PaymentState.PAID ? 1 : 0);
+            slots.release();
+          });
     }
     slots.acquire(IN_FLIGHT);
     System.out.printf(
