@@ -23,7 +23,7 @@
     <dependency>
       <groupId>tools.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>
-      <version>3.3.0</version>
+      <version>3.3.1</version>
       <scope>provided</scope>
     </dependency>
   </dependencies>
