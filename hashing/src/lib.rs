@@ -3,6 +3,9 @@
 //! A payment hashes about 14 blocks. Without SHA instructions, `sha2` makes that its largest cost,
 //! and the safe interface of aws-lc allocates for each message. So this crate pads messages itself,
 //! and chooses the compression function at run time. All choices give the same digests.
+//!
+//! Without those instructions, a site with `sha2` alone needs 13% more CPU time for a payment
+//! (`benches/compare.py --clients 2048 --without-sha`). With them, both use the same code.
 
 mod batch;
 mod cpu;
