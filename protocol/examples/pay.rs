@@ -9,6 +9,7 @@ use protocol::message::{Auth, OrderRef, OrderRequest, Pay, Tags};
 use protocol::money::{Amount, Currency};
 use protocol::sign::SigningKey;
 use std::error::Error;
+use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const USAGE: &str = "usage: PAYSWITCH_SECRET=HEX pay ADDRESS CERTS GATEWAY MERCHANT ORDER_ID";
@@ -18,7 +19,13 @@ const KEY_ID: u32 = 1;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> ExitCode {
+    let Err(error) = pay_and_query().await else { return ExitCode::SUCCESS };
+    eprintln!("error: {error}");
+    ExitCode::FAILURE
+}
+
+async fn pay_and_query() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [address, certs, gateway, merchant, order_id] = args.as_slice() else {
         return Err(USAGE.into());
@@ -28,7 +35,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // List every site of a cluster.
     let site = Site { address: address.parse()?, server_name: "site-1.site.payswitch".into() };
-    let read = |name: &str, extension: &str| std::fs::read(format!("{certs}/{name}.{extension}"));
+    let read = |name: &str, extension: &str| {
+        let path = format!("{certs}/{name}.{extension}");
+        std::fs::read(&path).map_err(|error| format!("{path}: {error}"))
+    };
     let (cert, key) = (read(gateway, "pem")?, read(gateway, "key")?);
     let config = ClientConfig::new(vec![site], read("ca", "pem")?, cert, key);
     let client = Client::connect(ClientConfig { connect_timeout: TIMEOUT, ..config }).await?;
@@ -64,6 +74,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
             }
             if let Some(offer) = response.offer() {
                 println!("the payer needs the offer, a {}", offer.kind.name());
+            }
+            if !response.code.may_have_acted() {
+                return Err("the switch rejected the payment".into());
             }
         }
         // Never retry under a new order ID: query, or send the same content again.
