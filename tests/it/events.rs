@@ -234,12 +234,6 @@ fn a_subscriber_takes_no_event_of_a_webhook_in_a_file() {
             OrderState::Paid
         );
     };
-    let first_event = || {
-        run(async {
-            let (_, body) = subscribe(&deployment).await.read().await.unwrap();
-            Event::decode(&body).unwrap().out_trade_no.to_string()
-        })
-    };
     // The site's own server has the same gateway name, and no webhook.
     let server = start_server(&crate::webhooks::signed(&shop.table("shop", "M000001")));
     sell(0, "delivered");
@@ -265,7 +259,18 @@ fn a_subscriber_takes_no_event_of_a_webhook_in_a_file() {
     });
 
     let _server = start_server("");
-    wait_until("the entry is gone", || first_event() == "reserved");
+    run(async {
+        // One subscriber waits: a new one for each look would use up the gateway's connections.
+        let mut receiver = subscribe(&deployment).await;
+        // Until the entry is gone, it gets five retries of the other event a second.
+        for _ in 0..300 {
+            let (_, body) = receiver.read().await.unwrap();
+            if Event::decode(&body).unwrap().out_trade_no.as_str() == "reserved" {
+                return;
+            }
+        }
+        panic!("the event is still reserved");
+    });
 }
 
 /// The merchants whose events the site reserves for `[[webhooks]]` entries.
