@@ -7,7 +7,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-/// A pause is an interruption if it exceeds twice the median response time by this much.
+/// A pause is an interruption if it exceeds twice the usual response time by this much.
 const MARGIN_NS: u64 = 100_000_000;
 
 /// A period in which at least one shard confirmed no payment, in time since the load began.
@@ -60,8 +60,8 @@ pub(super) fn interruptions(
     (pauses.into_iter().map(|(window, _)| window).collect(), all)
 }
 
-/// The median response time, without the payments that waited through the longest pause. In a short
-/// drill they can be the majority, and would then hide that pause.
+/// The response time that a tenth of the payments beat, without those that waited through the
+/// longest pause. In a short drill, delayed payments can be the majority, and would hide a pause.
 fn usual_response_ns(trace: &[TraceEntry]) -> u64 {
     let mut paid = Vec::from_iter(trace.iter().filter(|done| done.is_payable));
     paid.sort_unstable_by_key(|done| done.done_ns);
@@ -70,7 +70,7 @@ fn usual_response_ns(trace: &[TraceEntry]) -> u64 {
     paid.retain(|done| done.done_ns < end_ns || done.planned_ns >= end_ns);
     let mut times = Vec::from_iter(paid.iter().map(|it| it.done_ns.saturating_sub(it.planned_ns)));
     times.sort_unstable();
-    times.get(times.len() / 2).copied().unwrap_or(0)
+    times.get(times.len() / 10).copied().unwrap_or(0)
 }
 
 /// Who led during a load that began at `start` and took `end_ms`, in order of time.
@@ -144,6 +144,13 @@ mod tests {
     fn a_pause_counts_although_most_payments_waited_for_its_end() {
         let found = delayed(|ms| if ms < 500 { ms } else { ms.max(9_500) }, |_, _| false);
         assert_eq!(found, [(520.0, 9_530.0, vec![0, 1, 2], true)]);
+    }
+
+    #[test]
+    fn a_pause_counts_although_the_cluster_has_become_slow() {
+        let start_ms = |ms: u64| ms + (4 * ms.saturating_sub(1_000)).min(2_000);
+        let found = delayed(start_ms, |_, ms| (4_000..7_000).contains(&ms));
+        assert_eq!(found, [(6_020.0, 9_030.0, vec![0, 1, 2], true)]);
     }
 
     #[test]
