@@ -223,26 +223,15 @@ fn a_sale_does_not_wait_behind_refunds_that_keep_failing() {
     assert_eq!(Vec::from_iter(fixture.start().iter().map(|it| it.payload.event.at_ms)), [2_500]);
 }
 
-/// The sites offer a backlog at once after a restart, so an event can be too far from its end to
-/// bypass the window.
+/// A receiver that responds may accept the next event, so a wait could only cost that event.
 #[test]
-fn a_rejected_backlog_does_not_hold_up_another_type_or_merchant() {
-    for (key, merchant, is_refund) in [(stored_key(), 0, false), (Key::File(0), 1, true)] {
-        let (mut fixture, mut sent) = (Fixture::new(), Vec::new());
+fn a_rejected_backlog_is_not_spaced() {
+    for key in [stored_key(), Key::File(0)] {
+        let mut fixture = Fixture::new();
         fixture.set_target(key, "first");
-        (1..500).for_each(|at_ms| fixture.add_at(key, 0, at_ms, true));
-        fixture.add_at(key, merchant, 500, is_refund);
-        (501..1_000).for_each(|at_ms| fixture.add_at(key, 0, at_ms, true));
-        while fixture.round(DeliveryResult::Rejected) > 0 {}
-        for _ in 0..2 {
-            fixture.wait(SECOND);
-            for job in fixture.start() {
-                sent.push(job.payload.event.at_ms);
-                fixture.queues.finish(job, &outcome(DeliveryResult::Rejected), fixture.now);
-            }
-        }
-        sent.sort_unstable();
-        assert_eq!(sent, [101, 500]);
+        (0..1_000).for_each(|at_ms| fixture.add_at(key, 0, at_ms, true));
+        let rounds = std::iter::repeat_with(|| fixture.round(DeliveryResult::Rejected));
+        assert_eq!(rounds.take_while(|count| *count > 0).sum::<usize>(), 1_000);
     }
 }
 
