@@ -1,6 +1,6 @@
 //! Decides whether a failure is the receiver's, so that its webhook backs off to one request at a
-//! time, and then to one a second. A failure of only one event or one merchant must not slow the
-//! others. Reads no clock.
+//! time, and to one a second if it stays unreachable. A failure of only one event or one merchant
+//! must not slow the others. Reads no clock.
 
 use protocol::id::MchId;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 /// Requests that start within this time of each other count as simultaneous.
 const MARGIN: Duration = Duration::from_secs(2);
-/// Requests are spaced after this many failures of a receiver that seems to be down. That is more
-/// than a normal window of requests that fail together, or than the retries of one event.
-const FAILURES_MAX: u32 = 100;
+/// Requests are spaced after this many in a row have not reached the receiver. That is more than a
+/// normal window of requests that fail together.
+const UNSENT_MAX: u32 = 100;
 /// The time between the starts of spaced requests, and so the time to notice a recovery.
 const SPACING: Duration = Duration::from_secs(1);
 
@@ -41,9 +41,9 @@ pub(super) struct Backoff {
     accepted: MerchantSet,
     /// The merchants whose events have failed since the last success.
     failed: MerchantSet,
-    /// The failures since the last success at which the receiver seemed to be down.
-    failures: u32,
-    /// The end of the rest between two spaced requests. Unlike a pause, a rest can be bypassed.
+    /// The requests in a row that have not reached the receiver, and so cannot be an event's fault.
+    unsent: u32,
+    /// The end of the rest between two spaced requests.
     rests_until: Option<Instant>,
 }
 
@@ -51,19 +51,13 @@ impl Backoff {
     pub(super) fn on_delivered(&mut self, mch_id: MchId, started: Instant) {
         self.last_success = self.last_success.max(Some(started));
         self.accepted.insert(mch_id);
-        (self.failed, self.failures, self.rests_until) = (MerchantSet::Empty, 0, None);
+        (self.failed, self.unsent, self.rests_until) = (MerchantSet::Empty, 0, None);
     }
 
     /// Records a failed request. Returns whether the receiver seems to be down.
     pub(super) fn on_failed(&mut self, mch_id: MchId, started: Instant, now: Instant) -> bool {
         self.failed.insert(mch_id);
-        let is_down = self.is_down(mch_id, started, now);
-        self.failures = self.failures.saturating_add(is_down.into());
-        is_down
-    }
-
-    pub(super) fn is_spaced(&self) -> bool {
-        self.failures >= FAILURES_MAX
+        self.is_down(mch_id, started, now)
     }
 
     pub(super) fn is_resting(&self) -> bool {
@@ -71,9 +65,15 @@ impl Backoff {
     }
 
     /// Begins a rest after a failed request, if one is due. Returns its end.
-    pub(super) fn rest(&mut self, started: Instant, now: Instant) -> Option<Instant> {
+    pub(super) fn rest(
+        &mut self,
+        is_sent: bool,
+        started: Instant,
+        now: Instant,
+    ) -> Option<Instant> {
+        self.unsent = if is_sent { 0 } else { self.unsent.saturating_add(1) };
         let until = started + SPACING;
-        self.rests_until = (self.is_spaced() && until > now).then_some(until);
+        self.rests_until = (self.unsent >= UNSENT_MAX && until > now).then_some(until);
         self.rests_until
     }
 

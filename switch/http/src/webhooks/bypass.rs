@@ -35,8 +35,6 @@ pub(super) struct Bypass {
     /// Whether a request has hung since the queue was last empty. If so, [`BATCH_MS`] is ignored:
     /// the newest event may bypass the window even if it is close in time to those in flight.
     pub(super) is_stuck: bool,
-    /// Whether the last spaced request searched the queue, instead of taking its first event.
-    has_searched: bool,
 }
 
 impl Bypass {
@@ -45,34 +43,21 @@ impl Bypass {
         Stamp { class: usize::from(is_sale(event)) + 2 * usize::from(is_other), at_ms: event.at_ms }
     }
 
-    /// Returns the queue position of the event that may bypass the window. If requests are spaced,
-    /// each class gets one try for a batch.
+    /// Returns the queue position of the event that may bypass the window.
     pub(super) fn choose<'a>(
         &self,
         waiting: impl DoubleEndedIterator<Item = &'a Event> + ExactSizeIterator,
         in_flight: &[(u64, Stamp)],
-        is_spaced: bool,
     ) -> Option<usize> {
         let gap_ms = if self.is_stuck { 0 } else { BATCH_MS };
-        let spacing_ms = if is_spaced { BATCH_MS } else { 0 };
         let passes = |Stamp { class, at_ms }| {
             let mut alike = in_flight.iter().rev().filter(|(_, it)| it.class == class);
             !self.is_busy[class]
-                && at_ms.saturating_sub(self.failed_ms[class]) > spacing_ms
+                && at_ms > self.failed_ms[class]
                 && alike.all(|(_, it)| at_ms.saturating_sub(it.at_ms) > gap_ms)
         };
         let last = waiting.map(|event| self.stamp(event)).enumerate().rev().take(CANDIDATES);
         last.filter(|(_, it)| passes(*it)).max_by_key(|(_, it)| it.at_ms).map(|(at, _)| at)
-    }
-
-    /// Returns the queue position of a spaced request's event. Every second request takes the event
-    /// that is least like the first, or a rejected backlog would cost it a second for each event.
-    pub(super) fn choose_spaced<'a>(&mut self, waiting: impl Iterator<Item = &'a Event>) -> usize {
-        self.has_searched = !self.has_searched;
-        let mut waiting = waiting.enumerate().peekable();
-        let Some(&(_, first)) = waiting.peek().filter(|_| self.has_searched) else { return 0 };
-        let likeness = |it: &Event| (it.mch_id == first.mch_id, is_sale(it) == is_sale(first));
-        waiting.min_by_key(|&(_, it)| likeness(it)).map_or(0, |(at, _)| at)
     }
 
     pub(super) fn start(&mut self, stamp: Stamp) {

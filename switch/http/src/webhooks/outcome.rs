@@ -56,6 +56,12 @@ impl Outcome {
     pub(super) fn is_delivered(&self) -> bool {
         self.attempt.result == DeliveryResult::Delivered
     }
+
+    /// Whether the receiver may have seen the event.
+    pub(super) fn is_sent(&self) -> bool {
+        use DeliveryResult::{AddressBlocked, Connect, Dns, Tls};
+        !matches!(self.attempt.result, AddressBlocked | Connect | Dns | Tls)
+    }
 }
 
 /// The text begins with what `admin merchant webhook attempts` shows.

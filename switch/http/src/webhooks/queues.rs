@@ -92,14 +92,12 @@ struct Queue {
 impl Queue {
     /// Returns the next request's lane and its event's position, or `None` if none may start.
     fn next(&self) -> Option<(Lane, usize)> {
-        if self.in_flight.len() >= self.pace.ceiling() {
+        if self.backoff.is_resting() || self.in_flight.len() >= self.pace.ceiling() {
             return None;
         }
         if self.is_window_full() {
             let waiting = self.waiting.iter().map(|(payload, _)| &payload.event);
-            let position =
-                self.bypass.choose(waiting, &self.in_flight, self.backoff.is_spaced())?;
-            return Some((Lane::Slow, position));
+            return Some((Lane::Slow, self.bypass.choose(waiting, &self.in_flight)?));
         }
         let lane = match self.in_flight.len() {
             _ if self.is_slow => Lane::Slow,
@@ -110,15 +108,11 @@ impl Queue {
     }
 
     fn is_window_full(&self) -> bool {
-        self.backoff.is_resting() || self.in_flight.len() >= self.pace.window()
+        self.in_flight.len() >= self.pace.window()
     }
 
-    fn start(&mut self, key: Key, lane: Lane, mut position: usize) -> Option<Job> {
+    fn start(&mut self, key: Key, lane: Lane, position: usize) -> Option<Job> {
         let is_bypass = self.is_window_full();
-        // The search reads the whole queue, and `next` runs for every new event.
-        if self.backoff.is_spaced() && !is_bypass {
-            position = self.bypass.choose_spaced(self.waiting.iter().map(|(it, _)| &it.event));
-        }
         let (payload, retries) = self.waiting.remove(position)?;
         let stamp = self.bypass.stamp(&payload.event);
         if is_bypass {
@@ -291,12 +285,8 @@ impl<R> Queues<R> {
                 queue.bypass.is_stuck |= queue.is_slow && !queue.waiting.is_empty();
                 queue.pace = queue.pace.slowed();
             }
-            // Rests after bypassing requests could keep the oldest event waiting for ever.
-            if bypass.is_none()
-                && let Some(until) = queue.backoff.rest(started, now)
-            {
-                self.paused.push(Reverse((until, key)));
-            }
+            let rest = queue.backoff.rest(outcome.is_sent(), started, now);
+            self.paused.extend(rest.map(|until| Reverse((until, key))));
             if outcome.pause.is_some_and(|length| queue.pace.pause(length, now)) {
                 self.paused.extend(queue.pace.paused_until().map(|until| Reverse((until, key))));
             }
