@@ -16,6 +16,16 @@ struct Sandbox {
 }
 
 impl Sandbox {
+    /// Waits for the greeting. The sandbox itself limits each step of its start.
+    fn start(command: Command, keyboard: PathBuf) -> Self {
+        let mut process = Process::start("sandbox", command, &keyboard.with_extension("out"));
+        while !process.printed().contains("quit") {
+            assert!(process.is_running(), "{}", process.printed());
+            std::thread::sleep(Duration::from_millis(100));
+        }
+        Self { process, keyboard }
+    }
+
     /// Types a command, and returns what is printed from then on, up to `last` at least.
     fn types(&self, command: &str, last: &str) -> String {
         let before = self.process.printed().len();
@@ -263,9 +273,7 @@ fn the_readmes_payment_survives_the_kill_of_its_site() {
     let mut command = Command::new("sh");
     command.args(["-c", &format!(r#"exec {start} --no-yesterday {} < "$0""#, ports.option())]);
     command.arg(&keyboard);
-    let process = Process::start("sandbox", command, &dir.path().join("out"));
-    let mut it = Sandbox { process, keyboard };
-    wait_until("it runs", || it.process.printed().contains("quit"));
+    let mut it = Sandbox::start(command, keyboard);
     wait_until("site 2 leads", || it.types("status", "more ").contains("site 2    leads 4"));
 
     // The reader's shell keeps `expire` between the two calls.
@@ -296,11 +304,7 @@ fn what_it_prints_works_and_it_ends_with_a_clean_audit() {
     let (start, ports) = (r#"exec "$0" sandbox "$2" < "$1""#, Ports::reserve());
     command.args(["-c", start]).env("TMPDIR", &temporary);
     command.arg(tests::binaries().join("loadgen")).arg(&keyboard).arg(ports.option());
-    let process = Process::start("sandbox", command, &dir.path().join("out"));
-    let mut it = Sandbox { process, keyboard };
-    for step in ["Creating sample sales", "quit"] {
-        wait_until(step, || it.process.printed().contains(step) || !it.process.is_running());
-    }
+    let mut it = Sandbox::start(command, keyboard);
     let folder = std::fs::read_dir(&temporary).unwrap().next().unwrap().unwrap().path();
     assert_stays_on_loopback(&folder);
     let greeting = it.process.printed();
