@@ -26,7 +26,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        phase: [lint, unit, process, programs]
+        phase: [lint, unit, process, programs, system]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container:
