@@ -50,3 +50,39 @@ pub async fn get(
 fn text(error: impl ToString) -> String {
     error.to_string()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustls::ServerConfig;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+    use tokio_rustls::TlsAcceptor;
+
+    /// The server sends the request back, which is no valid response.
+    #[tokio::test]
+    async fn no_error_quotes_the_path() {
+        let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(issued.cert.der().clone()).unwrap();
+        let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let server = (ServerConfig::builder().with_no_client_auth())
+            .with_single_cert(vec![issued.cert.der().clone()], issued.signing_key.into());
+        let (client, server) = (Arc::new(client), TlsAcceptor::from(Arc::new(server.unwrap())));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = ("127.0.0.1", listener.local_addr().unwrap().port());
+        tokio::spawn(async move {
+            while let Ok(mut tls) = server.accept(listener.accept().await.unwrap().0).await {
+                let mut request = Vec::with_capacity(1_024);
+                let _ = tls.read_buf(&mut request).await;
+                let _ = tls.write_all(&request).await;
+            }
+        });
+        for (path, expected) in [
+            ("/?secret=s3cret", "invalid HTTP version parsed"),
+            ("/?secret=s3cret word", "invalid uri character"),
+        ] {
+            assert_eq!(get(address, None, &client, path.to_owned()).await.unwrap_err(), expected);
+        }
+    }
+}
