@@ -11,7 +11,7 @@ from typing import Any
 from openapi import Document
 
 from .pages import RANDOM, ROOT, Block, is_excerpt, matches, shown_json
-from .sandbox import Sandbox, order, send, wait_until
+from .sandbox import Sandbox, order, send, until_admitted, wait_until
 
 
 class Examples:
@@ -82,7 +82,7 @@ class Examples:
         assert not re.search(r'urn:payswitch:code|"FAILED"', self.output), f"a command failed: {self.output}"
 
     def commands(self, text: str) -> None:
-        self.output = self.sandbox.shell(text)
+        self.output = until_admitted(lambda: self.sandbox.shell(text))
         if secret := re.search(r"whsec_\S+", self.output):
             self.secret = secret[0]
         request = re.search(r'^curl (?:-X (\w+) )?"?[\d.:]+/v1/([^\s"]+)', text, re.MULTILINE)

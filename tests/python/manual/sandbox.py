@@ -28,6 +28,16 @@ def wait_until[T](what: str, probe: Callable[[], T | None]) -> T:
     return result
 
 
+def until_admitted(request: Callable[[], str]) -> str:
+    """Repeats a request that a busy machine has rejected, as the manual tells its reader to."""
+
+    def attempt() -> list[str]:
+        response = request()
+        return [] if "signing capacity" in response else [response]
+
+    return wait_until("admission", attempt)[0]
+
+
 class Response(NamedTuple):
     status: int
     location: str
@@ -123,7 +133,8 @@ class Sandbox:
 
     def call(self, method: str, path: str, body: object = None, headers: dict[str, str] | None = None) -> Any:
         url = f"{self.ready['http']['url']}/v1/{path}"
-        return json.loads(send(method, url, json.dumps(body) if body else "", headers or self.bearer).body)
+        text = json.dumps(body) if body else ""
+        return json.loads(until_admitted(lambda: send(method, url, text, headers or self.bearer).body))
 
     def outcome(self, path: str, pending: tuple[str, ...] = ("PROCESSING", "WAIT_PAYER")) -> Any:
         """Queries a payment, refund or share until its state is not pending."""
