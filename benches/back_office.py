@@ -239,7 +239,7 @@ class Bench:
         yield "Exporting that year as CSV", took
 
     def webhooks(self) -> Rows:
-        rate, secret = max(self.records // 1000, 10), base64.b64encode(os.urandom(32)).decode()
+        rate, secret = max(self.records // 3000, 10), base64.b64encode(os.urandom(32)).decode()
         for state in ("live", "dead"):
             site = self.site()
             port = site.base + 92
