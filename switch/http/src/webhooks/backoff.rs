@@ -1,5 +1,5 @@
 //! Decides whether a failure is the receiver's, so that its webhook backs off to one request at a
-//! time, and to one a second if it stays unreachable. A failure of only one event or one merchant
+//! time, and to one try a second if it stays unreachable. A failure of only one event or one merchant
 //! must not slow the others. Reads no clock.
 
 use protocol::id::MchId;

@@ -175,7 +175,7 @@ fn a_dead_receiver_gets_one_request_at_a_time_and_its_backlog_when_it_is_back() 
 }
 
 #[test]
-fn an_unreachable_receiver_gets_one_attempt_a_second_and_the_rest_when_it_is_back() {
+fn an_unreachable_receiver_gets_a_few_attempts_a_second_and_the_rest_when_it_is_back() {
     for (key, merchants) in [(stored_key(), 1), (Key::File(0), 3)] {
         let (mut fixture, mut attempts) = (Fixture::new(), 0);
         fixture.set_target(key, "first");
@@ -184,8 +184,8 @@ fn an_unreachable_receiver_gets_one_attempt_a_second_and_the_rest_when_it_is_bac
             fixture.add_at(key, at_ms % merchants, at_ms, at_ms % 5 == 0);
             attempts += fixture.round(DeliveryResult::Connect);
         }
-        // The first hundred are not spaced.
-        assert!((109..=111).contains(&attempts), "{attempts}");
+        // The first hundred are not spaced. Each second then has one to five.
+        assert!((109..=150).contains(&attempts), "{attempts}");
 
         fixture.wait(SECOND);
         let rounds = std::iter::repeat_with(|| fixture.round(DeliveryResult::Delivered));
