@@ -167,7 +167,7 @@ sample_mutants() {
   local crates=(switch switch-{admin,base,channel,engine,http,replica,worker}) size=${MUTANTS:-60}
   local unit_tests=(cargo test --locked --lib --quiet "${crates[@]/#/--package=}") total index limit tried=0 caught
   step "installation of cargo-mutants"
-  cargo install --quiet --locked --debug --root target/cargo-mutants --version 27.1.0 cargo-mutants
+  cargo install --quiet --locked --root target/cargo-mutants --version 27.1.0 cargo-mutants
   rm -rf target/mutants && mkdir target/mutants
   git diff --no-ext-diff --no-color --src-prefix=a/ --dst-prefix=b/ "${MUTANTS_SINCE:-$(<.ci/last-release)}" -- '*.rs' >target/mutants/changes.diff
   total=$(cargo_mutants --list | wc -l)
