@@ -54,6 +54,9 @@ pub struct ChannelArgs {
     /// Write the configuration, with new keys for the provider and its merchants, and exit.
     #[arg(long, value_name = "KIND", value_parser = providers::names())]
     pub(crate) init: Option<String>,
+    /// Make the keys of --init SM2 instead of RSA. Only for wechatpay and alipay.
+    #[arg(long, requires = "init")]
+    pub(crate) sm2: bool,
     /// Where the provider of --init will listen.
     #[arg(long, requires = "init", default_value = "127.0.0.1:7491")]
     pub(crate) listen: SocketAddr,
@@ -73,6 +76,7 @@ impl ChannelArgs {
 /// Runs a simulator until `stop`, or executes `--init` or `--bill`.
 pub async fn run(args: &ChannelArgs, stop: &Stop) -> Result<(), Failure> {
     if let Some(kind) = args.init.as_deref().and_then(providers::by_name) {
+        let kind = if args.sm2 { providers::with_sm2(kind)? } else { kind };
         println!("{}", (kind.create)(&args.config, args.listen)?);
         return Ok(());
     }

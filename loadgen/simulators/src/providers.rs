@@ -3,10 +3,18 @@
 
 use crate::web::Kind;
 use crate::{acquirer, alipay, unionpay, wechatpay};
+use loadgen_common::Failure;
 
 /// All wallets, in the order that the sandbox's routes prefer. Append new ones: ports and the
 /// requests of stored runs depend on the order.
 pub const WALLETS: &[&WalletKind] = &[&wechatpay::WALLET, &alipay::WALLET, &unionpay::WALLET];
+
+/// The wallets that also accept SM2. Each differs from its usual [`Kind`] only in the keys that it
+/// creates.
+pub const WITH_SM2: [&Kind; 2] = [
+    &Kind { create: wechatpay::create_sm2, ..wechatpay::KIND },
+    &Kind { create: alipay::create_sm2, ..alipay::KIND },
+];
 
 /// A provider that speaks HTTPS, and takes QR orders and barcode payments.
 #[derive(Debug)]
@@ -49,6 +57,11 @@ pub fn all() -> impl Iterator<Item = &'static Kind> {
 
 pub(crate) fn by_name(name: &str) -> Option<&'static Kind> {
     all().find(|kind| kind.name == name)
+}
+
+pub(crate) fn with_sm2(kind: &Kind) -> Result<&'static Kind, Failure> {
+    let found = WITH_SM2.into_iter().find(|it| it.name == kind.name);
+    found.ok_or_else(|| Failure::usage("--sm2: only wechatpay and alipay have SM2 keys"))
 }
 
 /// The names of all kinds.

@@ -4,11 +4,13 @@
 
 use super::call::Pay;
 use super::config::PlatformKey;
+use super::gateway::sign_type;
 use super::value::{time_text, yuan};
 use super::view::{self, BUYER_ID, Status};
 use crate::web::book::{Book, BookEvent, BookIndex};
 use crate::web::entry::State;
 use crate::web::form::Form;
+use crate::web::keys::Suite;
 use crate::web::keys::create::digits;
 use crate::web::message::Callback;
 use crate::web::{hash64, time};
@@ -80,7 +82,7 @@ pub(super) fn attempt(
     let mut form = Form::parse(callback.content.as_bytes()).unwrap_or_default();
     form.set("notify_time", time_text(now_ms));
     form.set("charset", charset.name().to_lowercase());
-    form.set("sign_type", "RSA2");
+    form.set("sign_type", sign_type(key.map_or(Suite::Rsa, |key| key.signer.suite())));
     let mut signed = form.clone();
     let key = match callback.forged.map(|bits| bits % 3) {
         None => key,

@@ -89,6 +89,8 @@ pub(super) struct Keys {
     public: PlatformKey,
     /// The keys for certificate mode, oldest first. There is at least one.
     certified: Vec<PlatformKey>,
+    /// The key for `--notice-other-suite`.
+    pub(super) other_suite: PlatformKey,
     pub(super) accounts: Vec<Rc<Account>>,
     pub(super) sellers: Vec<(Seller, Rc<Account>)>,
     pub(super) agreements: Vec<Agreement>,
@@ -124,10 +126,11 @@ impl ProviderFile {
                 "at least one [[platform]] and one [[accounts]] entry are required",
             ));
         }
-        let root = resolve_path(config, &self.root);
-        let roots = std::fs::read_to_string(&root).ok().and_then(|pem| serial::of_roots(&pem));
-        let roots = roots.ok_or_else(|| unusable("a root certificate with an RSA key", &root))?;
         let signer = Signer::load(&resolve_path(config, &self.platform_key))?;
+        let (suite, root) = (signer.suite(), resolve_path(config, &self.root));
+        let pem = std::fs::read_to_string(&root).unwrap_or_default();
+        let roots = serial::of_roots(&pem, suite)
+            .ok_or_else(|| unusable("a root certificate with platform_key's algorithm", &root))?;
         let accounts = self.accounts.iter().map(|it| it.load(config, &roots).map(Rc::new));
         let sellers = self.sellers.iter().map(|seller| {
             let provider = self.accounts.iter().find(|it| it.app_id == seller.provider);
@@ -136,13 +139,21 @@ impl ProviderFile {
             let app_id = format!("{}/{}", seller.provider, seller.seller_id);
             Ok((seller.clone(), Rc::new(Account { app_id, ..provider.load(config, &roots)? })))
         });
-        Ok(Keys {
+        let keys = Keys {
             sellers: sellers.collect::<Result<_, Failure>>()?,
             agreements: self.agreements.clone(),
+            other_suite: PlatformKey {
+                signer: signer.of_other_suite()?,
+                serial: None,
+                pem: String::new(),
+            },
             public: PlatformKey { signer, serial: None, pem: String::new() },
             certified: self.platform.iter().map(|it| it.load(config)).collect::<Result<_, _>>()?,
             accounts: accounts.collect::<Result<_, _>>()?,
-        })
+        };
+        suite.check(keys.certified.iter().map(|key| key.signer.suite()))?;
+        suite.check(keys.accounts.iter().map(|account| account.verifier.suite()))?;
+        Ok(keys)
     }
 }
 
@@ -176,7 +187,7 @@ impl AccountEntry {
 
 fn public_key(path: &Path) -> Result<Verifier, Failure> {
     let der = SubjectPublicKeyInfoDer::from_pem_file(path).ok();
-    der.and_then(|der| Verifier::new(&der)).ok_or_else(|| unusable("a public RSA key", path))
+    der.and_then(|der| Verifier::new(&der)).ok_or_else(|| unusable("a public RSA or SM2 key", path))
 }
 
 fn load_with_serial(path: &Path) -> Result<(Certificate, String), Failure> {

@@ -3,7 +3,8 @@
 //! These are the simulator's configuration and random keys, and the merchants' keys file for
 //! payswitch. The certificates have the same structure as the real ones.
 
-use crate::web::keys::create::{KeySet, PemPair, digits, failed};
+use crate::web::keys::Suite;
+use crate::web::keys::create::{KeySet, digits, failed};
 use loadgen_common::Failure;
 use loadgen_common::ca::{base_params, years};
 use rcgen::{
@@ -18,11 +19,20 @@ pub(super) const CA: &str = "channels/alipay-ca.pem";
 
 type Ca = CertifiedIssuer<'static, KeyPair>;
 
-/// Writes all files, and returns instructions for the next steps.
 pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failure> {
+    create_with(config, listen, Suite::Rsa)
+}
+
+pub(crate) fn create_sm2(config: &Path, listen: SocketAddr) -> Result<String, Failure> {
+    create_with(config, listen, Suite::Sm2)
+}
+
+/// Writes all files, and returns instructions for the next steps.
+fn create_with(config: &Path, listen: SocketAddr, suite: Suite) -> Result<String, Failure> {
     let [plain, certified] = [(); 2].map(|()| format!("20210{}", digits(11)));
     let file = provider_file(listen, [&plain, &certified]);
-    let set = KeySet::begin(config, &file, "Simulated Alipay CA")?;
+    let mut set = KeySet::begin(config, &file, "Simulated Alipay CA")?;
+    set.suite = suite;
     set.write("channels/alipay.toml", &keys_file([&plain, &certified]))?;
     set.write(CA, &set.issuer.pem())?;
     set.https(listen).map_err(failed)?.write(&set, "alipay/https.pem", "alipay/https.key")?;
@@ -30,9 +40,9 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
         ("channels/app_key.pem", "alipay/app_pub.pem"),
         ("alipay/platform.key", "channels/alipay_pub.pem"),
     ] {
-        let key = set.rsa.take().map_err(failed)?;
-        set.write(private, &key.serialize_pem())?;
-        set.write(public, &key.public_key_pem())?;
+        let pems = set.key().and_then(|key| set.key_pems(&key)).map_err(failed)?;
+        set.write(private, &pems[0])?;
+        set.write(public, &pems[1])?;
     }
     write_certificates(&set, &certified)?;
     Ok(format!(
@@ -46,23 +56,23 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
 
 /// Writes the files for certificate mode.
 fn write_certificates(set: &KeySet<'_>, app_id: &str) -> Result<(), Failure> {
-    let (roots, issuer) = create_cas(set).map_err(failed)?;
+    let (roots, issuer, issuer_pem) = create_cas(set).map_err(failed)?;
     set.write("channels/alipay_root.pem", &roots)?;
-    let app = pair(set, app_id, &issuer).map_err(failed)?;
+    let app = set.issue(cert_params(app_id), &issuer).map_err(failed)?;
     app.write(set, "channels/app_cert.pem", "channels/app_cert_key.pem")?;
     for index in 1..=2 {
-        let mut platform = pair(set, "Simulated Alipay", &issuer).map_err(failed)?;
+        let mut platform = set.issue(cert_params("Simulated Alipay"), &issuer).map_err(failed)?;
         // Alipay's own certificate comes with that of its issuer.
-        platform.certificate += &issuer.pem();
+        platform.certificate += &issuer_pem;
         let certificate = format!("channels/alipay_cert_{index}.pem");
         platform.write(set, &certificate, &format!("alipay/platform-{index}.key"))?;
     }
     Ok(())
 }
 
-/// Returns the root bundle, and an intermediate CA under its last root. The bundle has one ECDSA
-/// root, followed by two RSA roots.
-fn create_cas(set: &KeySet<'_>) -> Result<(String, Ca), rcgen::Error> {
+/// Returns the root bundle, and an intermediate CA under its last root, also in PEM. The bundle has
+/// an ECDSA root, an RSA root, and a root of the set's suite.
+fn create_cas(set: &KeySet<'_>) -> Result<(String, Ca, String), rcgen::Error> {
     let params = |name| {
         let mut params = cert_params(name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -71,18 +81,11 @@ fn create_cas(set: &KeySet<'_>) -> Result<(String, Ca), rcgen::Error> {
     let curve = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
     let elliptic = CertifiedIssuer::self_signed(params("Simulated Root E1"), curve)?;
     let unused = CertifiedIssuer::self_signed(params("Simulated Root R0"), set.rsa.take()?)?;
-    let root = CertifiedIssuer::self_signed(params("Simulated Root R1"), set.rsa.take()?)?;
-    let issuer =
-        CertifiedIssuer::signed_by(params("Simulated Class 2 R1"), set.rsa.take()?, &root)?;
-    Ok(([elliptic.pem(), unused.pem(), root.pem()].join("\n"), issuer))
-}
-
-fn pair(set: &KeySet<'_>, name: &str, issuer: &Ca) -> Result<PemPair, rcgen::Error> {
-    let key = set.rsa.take()?;
-    Ok(PemPair {
-        certificate: cert_params(name).signed_by(&key, issuer)?.pem(),
-        key: key.serialize_pem(),
-    })
+    let root = CertifiedIssuer::self_signed(params("Simulated Root R1"), set.key()?)?;
+    let issuer = CertifiedIssuer::signed_by(params("Simulated Class 2 R1"), set.key()?, &root)?;
+    let pem = |ca: &Ca| set.certificate_pem(ca.as_ref(), ca.key(), root.key());
+    let (roots, issuer_pem) = ([elliptic.pem(), unused.pem(), pem(&root)?], pem(&issuer)?);
+    Ok((roots.join("\n"), issuer, issuer_pem))
 }
 
 /// Returns parameters with the four name parts that clients expect, and a serial over 64 bits.

@@ -6,6 +6,7 @@ use super::config::Account;
 use super::error::{INVALID_APP_ID, INVALID_SIGNATURE, Rejection, invalid, missing};
 use super::value;
 use crate::web::form::{self, Form};
+use crate::web::keys::Suite;
 use crate::web::message::Request;
 use std::rc::Rc;
 
@@ -35,7 +36,7 @@ pub(super) fn account<'k>(
     let app_id = form.get("app_id").ok_or(missing("isv.missing-app-id", "缺少AppID参数"))?;
     let account = accounts.iter().find(|it| it.app_id == app_id).ok_or(INVALID_APP_ID)?;
     let sign = form.get("sign").ok_or(missing("isv.missing-signature", "缺少签名参数"))?;
-    validate(form)?;
+    validate(form, account.verifier.suite())?;
     validate_serials(account, form, now_ms)?;
     if !account.verifier.verifies(form.signed_text(&["sign"]).as_bytes(), sign) {
         return Err(INVALID_SIGNATURE);
@@ -43,7 +44,15 @@ pub(super) fn account<'k>(
     Ok(account)
 }
 
-fn validate(form: &Form) -> Result<(), Rejection> {
+/// The value of `sign_type`.
+pub(super) const fn sign_type(suite: Suite) -> &'static str {
+    match suite {
+        Suite::Rsa => "RSA2",
+        Suite::Sm2 => "SM2",
+    }
+}
+
+fn validate(form: &Form, suite: Suite) -> Result<(), Rejection> {
     let required = |name, sub_code| form.get(name).ok_or(missing(sub_code, "缺少必选参数"));
     let is_url = |url: &str| {
         url.len() <= URL_MAX && (url.starts_with("https://") || url.starts_with("http://"))
@@ -52,7 +61,7 @@ fn validate(form: &Form) -> Result<(), Rejection> {
     let timestamp = required("timestamp", "isv.missing-timestamp")?;
     let rules = [
         (
-            required("sign_type", "isv.missing-signature-type")? == "RSA2",
+            required("sign_type", "isv.missing-signature-type")? == sign_type(suite),
             "isv.invalid-signature-type",
         ),
         (required("version", "isv.missing-version")? == "1.0", "isv.invalid-parameter"),

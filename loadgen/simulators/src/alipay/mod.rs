@@ -32,6 +32,7 @@ mod view;
 use super::web::provider::Provider;
 use super::web::{self, Kind};
 use crate::providers::WalletKind;
+pub(crate) use create::create_sm2;
 use provider::Alipay;
 pub use sharing::RECEIVER;
 pub(crate) use sharing::Reading;

@@ -112,7 +112,10 @@ impl Provider for Alipay {
     fn sign(&self, callback: &Callback, now: Now) -> (Headers, String) {
         let app_id = &self.base.book.order_of(callback.index).terms.app_id;
         let newest = self.base.newest_certificate();
-        let key = self.keys.account(app_id).map(|account| self.keys.key_for(account, newest));
+        let key = match self.base.has_other_suite(callback) {
+            true => Some(&self.keys.other_suite),
+            false => self.keys.account(app_id).map(|account| self.keys.key_for(account, newest)),
+        };
         let charset = if self.has_older_form(callback.hash) { GBK } else { UTF_8 };
         let name = charset.name().to_lowercase();
         let headers = vec![("Content-Type", format!("{}; charset={name}", form::MEDIA_TYPE))];

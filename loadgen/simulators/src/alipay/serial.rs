@@ -1,6 +1,6 @@
 //! Alipay's certificate SNs: the MD5 hash of the issuer and the decimal serial number.
 
-use crate::web::keys::hex;
+use crate::web::keys::{Suite, hex};
 use md5::{Digest, Md5};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -10,6 +10,8 @@ use x509_parser::parse_x509_certificate;
 
 /// The common prefix of the OIDs of RSA signature algorithms.
 const RSA: &str = "1.2.840.113549.1.1.";
+/// The OID of SM2 with SM3.
+const SM2: &str = "1.2.156.10197.1.501";
 
 /// `app_cert_sn` or `alipay_cert_sn`: the SN of a PEM file's first certificate.
 pub(super) fn of_first(pem: &str) -> Option<String> {
@@ -17,13 +19,14 @@ pub(super) fn of_first(pem: &str) -> Option<String> {
     cert_sn(&parse_x509_certificate(&der).ok()?.1)
 }
 
-/// `alipay_root_cert_sn`: the SNs of all certificates that are signed with RSA.
-pub(super) fn of_roots(pem: &str) -> Option<String> {
+/// `alipay_root_cert_sn`: the SNs of all certificates that are signed with this suite.
+pub(super) fn of_roots(pem: &str, suite: Suite) -> Option<String> {
+    let algorithm = if suite == Suite::Sm2 { SM2 } else { RSA };
     let mut names = Vec::new();
     for der in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         let der = der.ok()?;
         let (_, root) = parse_x509_certificate(&der).ok()?;
-        if root.signature_algorithm.algorithm.to_id_string().starts_with(RSA) {
+        if root.signature_algorithm.algorithm.to_id_string().starts_with(algorithm) {
             names.push(cert_sn(&root)?);
         }
     }

@@ -3,7 +3,7 @@
 //! Unknown keys are errors, and paths are relative to the file.
 
 use crate::web::config::unusable;
-use crate::web::keys::{Certificate, Signer};
+use crate::web::keys::{Certificate, Signer, Suite};
 use loadgen_common::Failure;
 use loadgen_common::config::resolve_path;
 use serde::Deserialize;
@@ -82,7 +82,7 @@ impl ProviderFile {
 impl KeyEntry {
     fn load(&self, config: &Path) -> Result<Key, Failure> {
         let path = resolve_path(config, &self.certificate);
-        let certificate = Certificate::load(&path)?;
+        let certificate = load_rsa(&path)?;
         let signer = Signer::load(&resolve_path(config, &self.key))?;
         if !signer.matches(&certificate.verifier) {
             return Err(unusable("the certificate of its key", &path));
@@ -94,7 +94,13 @@ impl KeyEntry {
 impl AccountEntry {
     fn load(&self, config: &Path) -> Result<Account, Failure> {
         let path = resolve_path(config, &self.certificate);
-        let account = Account::new(&self.mer_id, Certificate::load(&path)?);
+        let account = Account::new(&self.mer_id, load_rsa(&path)?);
         account.ok_or_else(|| unusable("a serial number of at most 128 bits", &path))
     }
+}
+
+/// UnionPay's variant of SM2 is not simulated.
+fn load_rsa(path: &Path) -> Result<Certificate, Failure> {
+    let certificate = Certificate::load(path).ok().filter(|it| it.verifier.suite() == Suite::Rsa);
+    certificate.ok_or_else(|| unusable("a certificate with an RSA key", path))
 }

@@ -316,6 +316,11 @@ impl<T: Terms> SimBase<T> {
         outgoing
     }
 
+    /// Whether all attempts of a callback are signed with the suite that its merchant does not use.
+    pub(crate) fn has_other_suite(&self, callback: &Callback) -> bool {
+        hit(self.faults.seed, stream::OTHER_SUITE, callback.hash, self.plan.other_suite)
+    }
+
     /// Whether a callback's next attempt gets lost.
     pub(super) fn loses(&self, callback: &Callback, now: Instant) -> bool {
         let hash = callback.hash ^ u64::from(callback.tries) << 48;

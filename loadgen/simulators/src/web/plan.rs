@@ -27,6 +27,7 @@ pub(crate) mod stream {
     pub(crate) const KINDS: u64 = 33;
     pub(crate) const BILL_FAULTS: u64 = 34;
     pub(crate) const REJECTED: u64 = 35;
+    pub(crate) const OTHER_SUITE: u64 = 36;
     pub(crate) const QUERY_MISSES: u64 = 70;
     pub(crate) const OLDER_FORMS: u64 = 71;
 }
@@ -119,6 +120,11 @@ pub(crate) struct WebFaults {
     /// Every Nth order gets no callback, not even a retry.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) notice_never: Option<u32>,
+    /// WeChat Pay and Alipay: callbacks that are signed with RSA instead of SM2, or the reverse, in
+    /// percent. This may happen to an account with keys of both kinds.
+    #[arg(long = "notice-other-suite", value_name = "PERCENT", default_value = "0%")]
+    #[arg(value_parser = parse_percent)]
+    pub(crate) other_suite: f64,
     /// Callbacks that come late: PERCENT:MILLISECONDS.
     #[arg(long, value_parser = Late::parse)]
     pub(crate) notice_late: Option<Late>,

@@ -6,7 +6,7 @@ use super::account::{Account, Appid, SubMerchant};
 use super::call::request::PUBLIC_KEY;
 use super::keys::ApiKey;
 use crate::web::config::unusable;
-use crate::web::keys::{Certificate, Signer};
+use crate::web::keys::{Certificate, Signer, Suite, random_hex};
 use loadgen_common::Failure;
 use loadgen_common::config::resolve_path;
 use serde::Deserialize;
@@ -69,6 +69,8 @@ pub(super) struct PlatformKey {
 
 pub(super) struct Keys {
     pub(super) platform: Vec<PlatformKey>,
+    /// The key for `--notice-other-suite`.
+    pub(super) other_suite: PlatformKey,
     pub(super) accounts: Vec<Rc<Account>>,
 }
 
@@ -98,16 +100,21 @@ impl Keys {
 impl ProviderFile {
     /// Reads all keys. The file itself is at `path`.
     pub(super) fn keys(&self, path: &Path) -> Result<Keys, Failure> {
-        let platform: Vec<_> =
+        let platform: Vec<PlatformKey> =
             self.platform.iter().map(|it| it.load(path)).collect::<Result<_, _>>()?;
-        let accounts: Vec<_> =
+        let accounts: Vec<Rc<Account>> =
             self.accounts.iter().map(|it| it.load(path).map(Rc::new)).collect::<Result<_, _>>()?;
         if platform.is_empty() || accounts.is_empty() {
             return Err(Failure::usage(
                 "at least one [[platform]] and one [[accounts]] entry are required",
             ));
         }
-        Ok(Keys { platform, accounts })
+        let first = &platform[0].signer;
+        first.suite().check(platform.iter().map(|key| key.signer.suite()))?;
+        first.suite().check(accounts.iter().map(|it| it.certificate.verifier.suite()))?;
+        let (serial, signer) = (random_hex::<20>().to_uppercase(), first.of_other_suite()?);
+        let other_suite = PlatformKey { serial, signer, certificate: None };
+        Ok(Keys { platform, other_suite, accounts })
     }
 }
 
@@ -137,9 +144,17 @@ impl PlatformEntry {
 
 impl AccountEntry {
     fn load(&self, file: &Path) -> Result<Account, Failure> {
+        let certificate = Certificate::load(&resolve_path(file, &self.certificate))?;
+        let suite = certificate.verifier.suite();
+        if suite == Suite::Sm2 && (self.api_v2_key.is_some() || self.settlement_currency.is_some())
+        {
+            return Err(Failure::usage(
+                "api_v2_key and settlement_currency need an RSA certificate",
+            ));
+        }
         let path = resolve_path(file, &self.api_key);
         let text = std::fs::read(&path).unwrap_or_default();
-        let api_key = ApiKey::new(text.trim_ascii())
+        let api_key = ApiKey::new(text.trim_ascii(), suite)
             .ok_or_else(|| unusable("an APIv3 key of 32 characters", &path))?;
         let api_v2_key = self.api_v2_key.as_ref().map(|name| {
             let path = resolve_path(file, name);
@@ -157,7 +172,7 @@ impl AccountEntry {
         Ok(Account {
             mchid: self.mchid.clone(),
             appids: self.appids.clone(),
-            certificate: Certificate::load(&resolve_path(file, &self.certificate))?,
+            certificate,
             api_key,
             api_v2_key: api_v2_key.transpose()?,
             subs: self.subs.clone(),

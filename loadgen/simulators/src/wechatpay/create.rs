@@ -5,7 +5,7 @@
 
 use super::call::request::PUBLIC_KEY;
 use crate::web::keys::create::{KeySet, digits, failed};
-use crate::web::keys::random_hex;
+use crate::web::keys::{Suite, random_hex};
 use loadgen_common::Failure;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -15,22 +15,41 @@ pub(super) const CA: &str = "channels/wechat-ca.pem";
 /// The global API's code for an unknown refund, under the default reading.
 const NOT_FOUND: &str = "refund_not_found = \"NOT_FOUND\"\n";
 
-/// Writes all files, and returns instructions for the user.
 pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failure> {
+    create_with(config, listen, Suite::Rsa)
+}
+
+pub(crate) fn create_sm2(config: &Path, listen: SocketAddr) -> Result<String, Failure> {
+    create_with(config, listen, Suite::Sm2)
+}
+
+/// Writes all files, and returns instructions for the user. API v2 and the global API need RSA.
+fn create_with(config: &Path, listen: SocketAddr, suite: Suite) -> Result<String, Failure> {
     let [merchant, partner, sub, shop, institution, its_sub] =
         [(); 6].map(|()| format!("19{}", digits(8)));
     let (appids, public_id) = ([(); 3].map(|()| format!("wx{}", random_hex::<8>())), digits(34));
     let file = provider_file(listen, [&merchant, &partner, &sub], &appids, &public_id);
     let [global_entries, global_keys] = global_files([&shop, &institution, &its_sub], &appids);
-    let set =
-        KeySet::begin(config, &(with_v2(&file) + &global_entries), "Simulated WeChat Pay CA")?;
+    let is_rsa = suite == Suite::Rsa;
+    let file = if is_rsa { with_v2(&file) + &global_entries } else { file };
+    let mut set = KeySet::begin(config, &file, "Simulated WeChat Pay CA")?;
+    set.suite = suite;
     let keys = keys_file([&merchant, &partner], &appids, &public_id);
     set.write("channels/wechat.toml", &keys)?;
-    set.write(
-        "channels/wechat-v2.toml",
-        &format!("server_ip = \"127.0.0.1\"\n{}", with_v2(&keys)),
-    )?;
-    set.write("channels/wechat-global.toml", &format!("{NOT_FOUND}{keys}{global_keys}"))?;
+    let mut accounts = vec![("apiclient", &merchant), ("partner", &partner)];
+    let mut abroad = String::new();
+    if is_rsa {
+        let v2_keys = format!("server_ip = \"127.0.0.1\"\n{}", with_v2(&keys));
+        set.write("channels/wechat-v2.toml", &v2_keys)?;
+        for (name, _) in &accounts {
+            set.write(&format!("channels/{name}_apiv2.key"), &random_hex::<16>())?;
+        }
+        set.write("channels/wechat-global.toml", &format!("{NOT_FOUND}{keys}{global_keys}"))?;
+        accounts.extend([("global", &shop), ("institution", &institution)]);
+        abroad = format!(
+            "\nabroad:  {shop}, or {institution}/{its_sub}, with channels/wechat-global.toml"
+        );
+    }
     set.write("wechatpay/client-ca.pem", &set.issuer.pem())?;
     set.write("channels/wechat_app.secret", &random_hex::<16>())?;
     set.write(CA, &set.issuer.pem())?;
@@ -39,25 +58,20 @@ pub(super) fn create(config: &Path, listen: SocketAddr) -> Result<String, Failur
         let pair = set.pair("Simulated WeChat Pay").map_err(failed)?;
         pair.write(&set, &format!("{name}.pem"), &format!("{name}.key"))?;
     }
-    let names = ["apiclient", "partner", "global", "institution"];
-    for (name, mchid) in names.into_iter().zip([&merchant, &partner, &shop, &institution]) {
+    for (name, mchid) in accounts {
         let pair = set.pair(mchid).map_err(failed)?;
         let file = |rest| format!("channels/{name}_{rest}");
         pair.write(&set, &file("cert.pem"), &file("key.pem"))?;
         set.write(&file("apiv3.key"), &random_hex::<16>())?;
     }
-    for name in &names[..2] {
-        set.write(&format!("channels/{name}_apiv2.key"), &random_hex::<16>())?;
-    }
-    let public = set.rsa.take().map_err(failed)?;
-    set.write("wechatpay/public.key", &public.serialize_pem())?;
-    set.write("channels/wx_pub.pem", &public.public_key_pem())?;
+    let [private, public] = set.key().and_then(|key| set.key_pems(&key)).map_err(failed)?;
+    set.write("wechatpay/public.key", &private)?;
+    set.write("channels/wx_pub.pem", &public)?;
     Ok(format!(
         "written: {0} and its keys; channels/wechat.toml next to it is for payswitch\n\
          start:   loadgen channel --config {0}\n\
          address: https://{listen}, CA channels/wechat-ca.pem\n\
-         account: {merchant}, or {partner}/{sub} (partner and merchant)\n\
-         abroad:  {shop}, or {institution}/{its_sub}, with channels/wechat-global.toml",
+         account: {merchant}, or {partner}/{sub} (partner and merchant){abroad}",
         config.display()
     ))
 }

@@ -31,6 +31,7 @@ mod view;
 use super::web::provider::Provider;
 use super::web::{self, Kind};
 use crate::providers::WalletKind;
+pub(crate) use create::create_sm2;
 pub use drill_config::global_accounts;
 pub(crate) use payer::oauth::AUTHORIZE;
 pub(crate) use plan::WechatFaults;

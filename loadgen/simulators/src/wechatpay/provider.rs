@@ -11,7 +11,8 @@ use super::payer::oauth::Oauth;
 use super::plan::BY_CERTIFICATE;
 use super::rejection::{
     BANK_ERROR, FREQUENCY_LIMITED, NO_AUTH, ORDER_ACCEPTED, ORDER_NOT_EXIST, ORDER_PAID, OTHER_API,
-    OUT_TRADE_NO_USED, RATELIMIT_EXCEEDED, REVOKED, Rejected, Rejection, SYSTEM_ERROR, TRADE_ERROR,
+    OUT_TRADE_NO_USED, PARAM_ERROR, RATELIMIT_EXCEEDED, REVOKED, Rejected, Rejection, SYSTEM_ERROR,
+    TRADE_ERROR,
 };
 use super::rules::{self, Order};
 use super::sharing::receivers::Receivers;
@@ -20,7 +21,7 @@ use super::v2::contracts::Contracts;
 use super::{v2, view};
 use crate::web::base::{Exchange, SimBase};
 use crate::web::book::{BookEvent, BookIndex};
-use crate::web::keys::random_hex;
+use crate::web::keys::{Suite, random_hex};
 use crate::web::message::{Callback, Headers, Now, Reaction, Reply, Request};
 use crate::web::plan::hit;
 use crate::web::provider::Provider;
@@ -157,7 +158,10 @@ impl Provider for WechatPay {
         let share = args.wechat.notice_by_certificate;
         let public_key = book.order_of(callback.index).terms.public_key
             && !hit(faults.seed, BY_CERTIFICATE, callback.hash, share);
-        let key = self.keys.signing_key(public_key, self.base.newest_certificate());
+        let key = match self.base.has_other_suite(callback) {
+            true => &self.keys.other_suite,
+            false => self.keys.signing_key(public_key, self.base.newest_certificate()),
+        };
         let flaw = callback.forged.map(Flaw::of);
         let mut headers = signature::headers(key, &callback.content, now.unix_ms / 1_000, flaw);
         headers.push(("Content-Type", "application/json".to_owned()));
@@ -199,6 +203,12 @@ impl WechatPay {
             (None, Some(_)) => return Err(Rejected::because(OTHER_API, "a global account")),
             (Some(_), None) => return Err(Rejected::because(OTHER_API, "a mainland account")),
         };
+        let asks_for_sm2 = || raw.url.split(['?', '&']).any(|it| it == "algorithm_type=SM2");
+        let is_sm2 = account.certificate.verifier.suite() == Suite::Sm2;
+        if matches!(call, Call::Certificates) && asks_for_sm2() != is_sm2 {
+            let issue = "algorithm_type is not that of the merchant's key";
+            return Err(Rejected::because(PARAM_ERROR, issue));
+        }
         Ok((call, party, account))
     }
 

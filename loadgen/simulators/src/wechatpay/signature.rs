@@ -1,7 +1,7 @@
 //! The signature headers of a response or callback, and the flaws that can be injected.
 
 use super::config::PlatformKey;
-use super::keys::{ALGORITHM, lines};
+use super::keys::{lines, scheme};
 use crate::web::keys::random_hex;
 use crate::web::message::Headers;
 
@@ -52,7 +52,7 @@ pub(super) fn headers(key: &PlatformKey, body: &str, now_s: u64, flaw: Option<Fl
         ("Wechatpay-Timestamp", timestamp),
         ("Wechatpay-Nonce", nonce),
         ("Wechatpay-Serial", key.serial.clone()),
-        ("Wechatpay-Signature-Type", ALGORITHM.to_owned()),
+        ("Wechatpay-Signature-Type", scheme(key.signer.suite()).to_owned()),
         ("Wechatpay-Signature", signature),
     ]
 }

@@ -7,6 +7,7 @@ mod published;
 mod rejections;
 mod shares;
 mod signing;
+mod sm2;
 mod trades;
 
 use super::config::ProviderFile;

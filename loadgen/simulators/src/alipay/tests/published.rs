@@ -9,7 +9,7 @@ use crate::alipay::error::{
 use crate::alipay::view::{self, Member};
 use crate::alipay::{callback, gateway, serial};
 use crate::web::form::Form;
-use crate::web::keys::{Certificate, Verifier};
+use crate::web::keys::{Certificate, Suite, Verifier};
 use serde_json::{Value, json};
 use std::rc::Rc;
 
@@ -32,7 +32,8 @@ fn certificates_have_the_published_names() {
     let named = |name| json!(serial::of_first(&text(&vector(name))));
     assert_eq!(named("app_certificate"), vector("app_cert_sn"));
     assert_eq!(named("alipay_certificate"), vector("alipay_cert_sn"));
-    assert_eq!(json!(serial::of_roots(&text(&vector("root")))), vector("alipay_root_cert_sn"));
+    let roots = serial::of_roots(&text(&vector("root")), Suite::Rsa);
+    assert_eq!(json!(roots), vector("alipay_root_cert_sn"));
 }
 
 #[test]

@@ -2,11 +2,14 @@
 //!
 //! Existing files are never overwritten.
 
-use super::random_hex;
 use super::rsa_keys::RsaKeys;
+use super::{Suite, random_hex, sm2_keys};
 use loadgen_common::Failure;
 use loadgen_common::ca::{base_params, issuer, years};
-use rcgen::{CertificateParams, CertifiedIssuer, KeyPair, PKCS_ECDSA_P256_SHA256, SerialNumber};
+use rcgen::Error::KeyGenerationUnavailable;
+use rcgen::{
+    Certificate, CertificateParams, CertifiedIssuer, KeyPair, PKCS_ECDSA_P256_SHA256, SerialNumber,
+};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
@@ -17,6 +20,8 @@ pub(crate) struct KeySet<'a> {
     folder: &'a Path,
     pub(crate) issuer: CertifiedIssuer<'static, KeyPair>,
     pub(crate) rsa: RsaKeys,
+    /// The suite of the keys that sign messages. Those for TLS do not depend on it.
+    pub(crate) suite: Suite,
 }
 
 /// A certificate and its key, PEM.
@@ -44,7 +49,7 @@ impl<'a> KeySet<'a> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256);
         let issuer = key.and_then(|key| issuer(ca, key)).map_err(failed)?;
         let folder = config.parent().unwrap_or(Path::new("."));
-        Ok(Self { folder, issuer, rsa: RsaKeys::of(ca) })
+        Ok(Self { folder, issuer, rsa: RsaKeys::of(ca), suite: Suite::Rsa })
     }
 
     pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
@@ -64,12 +69,57 @@ impl<'a> KeySet<'a> {
         self.signed(base_params(name, years(5)), KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
     }
 
-    /// Issues an RSA certificate with which the provider or a merchant signs messages.
+    /// Issues a certificate with which the provider or a merchant signs messages.
     pub(crate) fn pair(&self, name: &str) -> Result<PemPair, rcgen::Error> {
         let mut params = base_params(name, years(5));
         // The serial number is as long as the real provider's.
         params.serial_number = Some(SerialNumber::from(random_hex::<10>().into_bytes()));
-        self.signed(params, self.rsa.take()?)
+        // As in `signed`.
+        params.use_authority_key_identifier_extension = true;
+        self.issue(params, &self.issuer)
+    }
+
+    /// Issues a certificate for a new key of the suite.
+    pub(crate) fn issue(
+        &self,
+        params: CertificateParams,
+        ca: &CertifiedIssuer<'static, KeyPair>,
+    ) -> Result<PemPair, rcgen::Error> {
+        let key = self.key()?;
+        let certificate = self.certificate_pem(&params.signed_by(&key, ca)?, &key, ca.key())?;
+        let [key, _] = self.key_pems(&key)?;
+        Ok(PemPair { certificate, key })
+    }
+
+    /// Returns a new RSA key, or the seed of an SM2 key. The next two functions accept either.
+    pub(crate) fn key(&self) -> Result<KeyPair, rcgen::Error> {
+        match self.suite {
+            Suite::Rsa => self.rsa.take(),
+            Suite::Sm2 => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
+        }
+    }
+
+    /// Returns the private and the public key.
+    pub(crate) fn key_pems(&self, key: &KeyPair) -> Result<[String; 2], rcgen::Error> {
+        match self.suite {
+            Suite::Rsa => Ok([key.serialize_pem(), key.public_key_pem()]),
+            Suite::Sm2 => sm2_keys::key_pems(key).ok_or(KeyGenerationUnavailable),
+        }
+    }
+
+    /// Returns a certificate that `issuer` has signed for `key`.
+    pub(crate) fn certificate_pem(
+        &self,
+        certificate: &Certificate,
+        key: &KeyPair,
+        issuer: &KeyPair,
+    ) -> Result<String, rcgen::Error> {
+        match self.suite {
+            Suite::Rsa => Ok(certificate.pem()),
+            Suite::Sm2 => {
+                sm2_keys::reissue(certificate, key, issuer).ok_or(KeyGenerationUnavailable)
+            }
+        }
     }
 
     fn signed(&self, mut params: CertificateParams, key: KeyPair) -> Result<PemPair, rcgen::Error> {

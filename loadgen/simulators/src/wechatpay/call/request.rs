@@ -5,7 +5,7 @@
 
 use crate::web::message::Request;
 use crate::wechatpay::account::Account;
-use crate::wechatpay::keys::{ALGORITHM, lines};
+use crate::wechatpay::keys::{lines, scheme};
 use crate::wechatpay::rejection::{CERTIFICATE_EXPIRED, PARAM_ERROR, Rejected, SIGN_ERROR};
 use std::rc::Rc;
 
@@ -59,6 +59,7 @@ impl<'a> RawRequest<'a> {
 /// The header `Authorization`.
 #[derive(Default)]
 struct Authorization<'a> {
+    scheme: &'a str,
     mchid: &'a str,
     nonce: &'a str,
     timestamp: &'a str,
@@ -70,10 +71,7 @@ impl<'a> Authorization<'a> {
     /// Parses the header, whose parameters may come in any order.
     fn parse(header: &'a str) -> Option<Self> {
         let (scheme, parameters) = header.split_once(' ')?;
-        if scheme != ALGORITHM {
-            return None;
-        }
-        let mut it = Self::default();
+        let mut it = Self { scheme, ..Self::default() };
         for parameter in parameters.split(',') {
             let (name, value) = parameter.trim().split_once('=')?;
             let value = value.strip_prefix('"')?.strip_suffix('"')?;
@@ -116,6 +114,9 @@ pub(crate) fn account<'k>(
         .iter()
         .find(|account| account.mchid == auth.mchid)
         .ok_or_else(|| wrong("no such mchid"))?;
+    if auth.scheme != scheme(account.certificate.verifier.suite()) {
+        return Err(wrong("the scheme is not that of the merchant's key"));
+    }
     if !account.certificate.serial.eq_ignore_ascii_case(auth.serial) {
         return Err(wrong("serial_no is not that of the merchant's certificate"));
     }

@@ -9,6 +9,7 @@ use super::provider::WechatPay;
 use super::v2::{Message, signing};
 use crate::web::entry::{Op, State};
 use crate::web::form::Form;
+use crate::web::keys::Suite;
 use crate::web::message::{Reaction, Reply, Request};
 use crate::web::payer::offers::{OPEN, SIGN};
 use oauth::{ACCESS_TOKEN, AUTHORIZE, is_in_wechat, openid};
@@ -112,7 +113,9 @@ impl WechatPay {
         let Some(account) = self.keys.account(&pay.party.mchid) else { return false };
         let signature = parameters[name].as_str().unwrap_or_default();
         if !pay.is_v2 {
-            return account.certificate.verifier.verifies(signed, signature);
+            // No source says that WeChat accepts SM2 here.
+            let key = &account.certificate.verifier;
+            return key.suite() == Suite::Rsa && key.verifies(signed, signature);
         }
         let mut message = Message::default();
         for (field, value) in parameters.as_object().into_iter().flatten().filter(|it| it.0 != name)

@@ -7,6 +7,7 @@ mod payers;
 mod published;
 mod recurring;
 mod shares;
+mod sm2;
 mod strict;
 
 use super::account::Account;
@@ -62,6 +63,8 @@ struct Fixture {
     sub: String,
     /// The `Wechatpay-Serial` that requests send.
     serial: &'static str,
+    /// The scheme of their `Authorization`.
+    scheme: &'static str,
     now: Now,
     ledger_dir: TempDir,
 }
@@ -82,7 +85,8 @@ impl Fixture {
         let appid = keys.accounts[0].appids[0].id().to_owned();
         let sub = keys.accounts[1].subs[0].mchid.clone();
         let now = Now { at: Instant::now(), unix_ms: 1_767_225_600_000 };
-        Self { provider, merchant, partner, appid, sub, serial: "", now, ledger_dir }
+        let scheme = "WECHATPAY2-SHA256-RSA2048";
+        Self { provider, merchant, partner, appid, sub, serial: "", scheme, now, ledger_dir }
     }
 
     /// Replaces the fault plan.
@@ -103,8 +107,9 @@ impl Fixture {
         let message = lines(&[method, url, &at, &nonce, body].map(str::as_bytes));
         let Merchant { mchid, serial, signer } = merchant;
         let authorization = format!(
-            "WECHATPAY2-SHA256-RSA2048 mchid=\"{mchid}\",nonce_str=\"{nonce}\",timestamp=\"{at}\",\
+            "{} mchid=\"{mchid}\",nonce_str=\"{nonce}\",timestamp=\"{at}\",\
              serial_no=\"{serial}\",signature=\"{}\"",
+            self.scheme,
             signer.sign(&message)
         );
         let mut headers = HeaderMap::new();

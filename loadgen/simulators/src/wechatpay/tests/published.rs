@@ -1,7 +1,7 @@
 //! Tests the simulator against `vectors.json`: requests, responses, errors and callbacks that other
 //! programs produced and verified.
 
-use crate::web::keys::Certificate;
+use crate::web::keys::{Certificate, Suite};
 use crate::wechatpay::account::{Account, Appid};
 use crate::wechatpay::call::request::{RawRequest, account};
 use crate::wechatpay::keys::ApiKey;
@@ -30,7 +30,7 @@ fn published_requests_are_verified_and_parsed() {
         mchid: text(&vectors["mchid"]),
         appids: vec![Appid::Any(text(&vectors["appid"]))],
         certificate: certificate(&vectors["merchant_certificate"]),
-        api_key: ApiKey::new(text(&vectors["apiv3_key"]).as_bytes()).unwrap(),
+        api_key: ApiKey::new(text(&vectors["apiv3_key"]).as_bytes(), Suite::Rsa).unwrap(),
         api_v2_key: None,
         subs: Vec::new(),
         public_key_only: false,
@@ -70,7 +70,7 @@ fn signatures_and_encryption_match_the_published_vectors() {
         let message = signature::message(&timestamp, &nonce, &body);
         assert!(platform.verifies(&message, &text(&response["signature"])), "{}", response["name"]);
     }
-    let key = ApiKey::new(text(&vectors["apiv3_key"]).as_bytes()).unwrap();
+    let key = ApiKey::new(text(&vectors["apiv3_key"]).as_bytes(), Suite::Rsa).unwrap();
     for (sealed, data) in
         vectors["sealed"].as_array().unwrap().iter().zip(["transaction", "refund"])
     {
