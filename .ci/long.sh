@@ -95,6 +95,7 @@ long_drill() { # NAME
   rm -f "$json"
   case $1 in
     wechatpay | wechat-global* | alipay | unionpay | wallet-down) "${run[@]}" --rate 5000 ;;
+    *-sm2) "${run[@]}" --rate 10000 ;;
     # An election after a stall of the machine would fail these.
     drain-site | rolling-restart | transfer-storm) "${run[@]}" --quick --round-trip 40 ;;
     upgrade)

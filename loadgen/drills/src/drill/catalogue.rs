@@ -373,6 +373,7 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Drill> {
  planned(&kills_in_every_state, 29), Targets { waited: Some(0.2), no_failure_elsewhere: true, ..only(&["CHANNEL_UNAVAILABLE"]) }) }));
     let abroad = all.iter().find(|it| it.name == wechatpay::KIND.name).map(super::scenarios::wechat_global::drills);
     all.extend(abroad.into_iter().flatten());
+    all.extend(super::scenarios::sm2::drills(&all));
     let both = [&wechatpay::KIND, &alipay::KIND];
     all.extend([
         Drill { share: 0.01, mix: WALLETS_MIX.with_barcodes(both, [15, 15]),
@@ -543,6 +544,7 @@ mod tests {
             "no-standalone-signing", // Drills make no offers.
             "sharing",               // In lifecycle.
             "notice-never",          // In bad-days.
+            "notice-other-suite",    // In wechatpay-sm2 and alipay-sm2.
             "platform-certificate",  // --rotate-at raises it.
             "v2",                    // Chooses a reading of the protocol.
             "global-reading",        // In wechat-global.

@@ -12,6 +12,7 @@ pub(super) mod peak_day;
 pub(super) mod restore;
 pub(super) mod risk;
 pub(super) mod slow_providers;
+pub(super) mod sm2;
 pub(super) mod steady;
 pub(super) mod two_acquirers;
 pub(super) mod upgrade;
