@@ -21,36 +21,60 @@ use tokio::sync::oneshot;
 const NICENESS: i32 = 5;
 /// Anyone can send callbacks, so a signature gets its turn after this many of them.
 const CALLBACKS_IN_A_ROW: usize = 8;
+/// Callbacks stop overtaking once they have used this much more time than signatures. A count is not
+/// enough: an SM2 verification costs more than a signature, and one callback may need several.
+const CALLBACKS_LEAD_MAX: Duration = Duration::from_millis(2);
 /// A thread that signs nothing for this long forgets its speed, which an overload may have lowered.
 const SPEED_LIFE: Duration = Duration::from_secs(1);
 
 type Work = Box<dyn FnOnce() + Send>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    First,
+    Callback,
+    Signature,
+}
 
 #[derive(Default)]
 struct Queues {
     first: VecDeque<Work>,
     callbacks: VecDeque<Work>,
     callbacks_in_a_row: usize,
+    /// How much more time callbacks have used than signatures.
+    callbacks_lead: Duration,
     signatures: PriorityQueues<(SendBy, Work)>,
 }
 
 impl Queues {
-    /// Returns the next work item, and whether it is a signature.
-    fn pop(&mut self) -> Option<(Work, bool)> {
+    fn pop(&mut self) -> Option<(Work, Kind)> {
         if let Some(work) = self.first.pop_front() {
-            return Some((work, false));
+            return Some((work, Kind::First));
         }
-        while (self.callbacks.is_empty() || self.callbacks_in_a_row >= CALLBACKS_IN_A_ROW)
+        let may_overtake = self.callbacks_in_a_row < CALLBACKS_IN_A_ROW
+            && self.callbacks_lead < CALLBACKS_LEAD_MAX;
+        while (self.callbacks.is_empty() || !may_overtake)
             && let Some((deadline, work)) = self.signatures.pop(|_| true, |it| it.0.has_passed())
         {
             if !deadline.has_passed() {
                 self.callbacks_in_a_row = 0;
-                return Some((work, true));
+                return Some((work, Kind::Signature));
             }
         }
         let work = self.callbacks.pop_front()?;
         self.callbacks_in_a_row += 1;
-        Some((work, false))
+        // A greater lead means that no signature waits, so nobody has missed that time.
+        self.callbacks_lead = self.callbacks_lead.min(CALLBACKS_LEAD_MAX);
+        Some((work, Kind::Callback))
+    }
+
+    /// Records how long a work item took.
+    fn record(&mut self, kind: Kind, elapsed: Duration) {
+        match kind {
+            Kind::First => {}
+            Kind::Callback => self.callbacks_lead += elapsed,
+            Kind::Signature => self.callbacks_lead = self.callbacks_lead.saturating_sub(elapsed),
+        }
     }
 }
 
@@ -137,7 +161,7 @@ impl SignerThreads {
 
     fn serve(&self) {
         let (mut speed, mut reported) = (Speed::new(), 0);
-        let mut measured = Instant::now();
+        let (mut measured, mut done) = (Instant::now(), None);
         loop {
             if measured.elapsed() >= SPEED_LIFE {
                 speed = Speed::new();
@@ -146,16 +170,21 @@ impl SignerThreads {
             self.per_second.add(per_second);
             self.per_second.sub(std::mem::replace(&mut reported, per_second));
             let (started, mut queues) = (Instant::now(), self.queues());
-            let Some((work, is_signature)) = queues.pop() else {
+            if let Some((kind, elapsed)) = done.take() {
+                queues.record(kind, elapsed);
+            }
+            let Some((work, kind)) = queues.pop() else {
                 drop(self.has_work.wait_timeout(queues, SPEED_LIFE));
                 continue;
             };
             let delays_signature = queues.signatures.queues.iter().any(|it| !it.is_empty());
             drop(queues);
             work();
+            let (ended, is_signature) = (Instant::now(), kind == Kind::Signature);
+            done = Some((kind, ended - started));
             if is_signature || delays_signature {
-                measured = Instant::now();
-                speed.record(measured - started, is_signature);
+                measured = ended;
+                speed.record(ended - started, is_signature);
             }
         }
     }
@@ -189,6 +218,34 @@ mod tests {
         assert_eq!(noted.try_iter().collect::<Vec<_>>(), ["answer", "reversal", "charge", "poll"]);
     }
 
+    /// Queues more work, and returns the next 13 turns. A signature takes a millisecond.
+    fn turns(queues: &mut Queues, signatures: usize, callback: Duration) -> String {
+        for _ in 0..13 {
+            queues.callbacks.push_back(Box::new(|| ()));
+        }
+        for _ in 0..signatures {
+            let work: Work = Box::new(|| ());
+            queues.signatures.push(Priority::Normal, (SendBy::after(Duration::MAX), work));
+        }
+        String::from_iter((0..13).map(|_| {
+            let (_, kind) = queues.pop().unwrap();
+            let is_callback = kind == Kind::Callback;
+            queues.record(kind, if is_callback { callback } else { Duration::from_millis(1) });
+            if is_callback { 'c' } else { 'S' }
+        }))
+    }
+
+    #[test]
+    fn a_flood_of_callbacks_leaves_signatures_half_of_the_time() {
+        let (cheap, dear) = (Duration::from_micros(40), Duration::from_millis(3));
+        assert_eq!(turns(&mut Queues::default(), 13, cheap), "ccccccccScccc");
+        assert_eq!(turns(&mut Queues::default(), 13, dear), "cSScSSScSSScS");
+        // Callbacks owe nothing for time that no signature wanted.
+        let queues = &mut Queues::default();
+        assert_eq!(turns(queues, 0, dear), "ccccccccccccc");
+        assert_eq!(turns(queues, 13, dear), "SSSScSSScSSSc");
+    }
+
     #[tokio::test]
     async fn callbacks_overtake_charges_but_cannot_starve_them() {
         let signers = SignerThreads::start(1).unwrap();
@@ -196,14 +253,18 @@ mod tests {
         let _busy = signers.run_first(move || held.recv());
         let job = |name| {
             let note = note.clone();
-            move || note.send(name).unwrap()
+            move || {
+                thread::sleep(CALLBACKS_LEAD_MAX);
+                note.send(name).unwrap();
+            }
         };
-        let [late, _first, last] = [Duration::ZERO, Duration::MAX, Duration::MAX]
+        let [late, charge] = [Duration::ZERO, Duration::MAX]
             .map(|time| signers.sign(Priority::Normal, SendBy::after(time), job('S')));
-        let _callbacks = ['c'; 10].map(|name| signers.run_callback(job(name)));
+        let [_first, last] = ['c'; 2].map(|name| signers.run_callback(job(name)));
         release.send(()).unwrap();
-        assert_eq!((late.await, last.await), (None, Some(())));
-        assert_eq!(String::from_iter(noted.try_iter()), "ccccccccSccS");
+        last.await;
+        assert_eq!((late.await, charge.await), (None, Some(())));
+        assert_eq!(String::from_iter(noted.try_iter()), "cSc");
     }
 
     #[tokio::test]
