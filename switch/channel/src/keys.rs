@@ -1,6 +1,10 @@
-//! RSA keys, certificates and authenticated encryption, as providers use them.
+//! RSA and SM2 keys, certificates and authenticated encryption, as providers use them.
 //!
 //! Accepts PEM or bare Base64, as providers' consoles supply it, and never prints a private key.
+
+mod sm;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use crate::text_file::UnsupportedFormat;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
@@ -17,6 +21,16 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::sync::Arc;
+use zeroize::Zeroizing;
+
+/// The algorithms that go with a key. Only keys select them, never a setting or a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Suite {
+    /// RSA, SHA-256 and AES.
+    Rsa,
+    /// China's national algorithms (国密): SM2, SM3 and SM4.
+    Sm2,
+}
 
 /// Why a key or certificate is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -36,9 +50,21 @@ pub enum KeyError {
     /// Alipay's console shows the application's public key beside Alipay's, and they look alike.
     #[error("is the application's own public key, not Alipay's")]
     IsOwnKey,
-    /// Not an RSA key of 2048 bits.
-    #[error("is not an RSA key of 2048 bits")]
-    NotRsa2048,
+    /// A key of another algorithm, size or encoding.
+    #[error("is neither an RSA key of 2048 bits nor an SM2 key in PKCS#8, SEC1 or X.509 form")]
+    UnknownAlgorithm,
+    /// An SM2 certificate at UnionPay, whose variant of SM2 differs from the wallets'.
+    #[error("is SM2, but UnionPay accounts need RSA")]
+    Sm2AtUnionPay,
+    /// An SM2 certificate for TLS.
+    #[error("is SM2, but barcodes over API v2 (code-v2, api_v2_key) need an RSA certificate")]
+    Sm2ForTls,
+    /// An SM2 key at WeChat Pay's global API.
+    #[error("is SM2, but global accounts need RSA")]
+    Sm2Abroad,
+    /// A file of Alipay's that lacks the suite of the application's key.
+    #[error("does not match the algorithm of the application's key; use all RSA or all SM2")]
+    MixedSuites,
     /// Neither a certificate nor a public key in PEM.
     #[error("contains neither a certificate nor a public key in PEM")]
     NoPublicKey,
@@ -83,7 +109,11 @@ impl KeyError {
             Self::IsCertificate => "key_is_certificate",
             Self::IsPrivateKey => "key_is_private",
             Self::IsOwnKey => "key_is_own",
-            Self::NotRsa2048 => "key_not_rsa_2048",
+            Self::UnknownAlgorithm => "key_not_rsa_2048",
+            Self::Sm2AtUnionPay => "key_sm2_unionpay",
+            Self::Sm2ForTls => "key_sm2_api_v2",
+            Self::Sm2Abroad => "key_sm2_global",
+            Self::MixedSuites => "key_mixed_suites",
             Self::NoPublicKey => "key_not_public",
             Self::NoCertificate => "key_not_certificate",
             Self::WrongLength => "key_length",
@@ -107,7 +137,7 @@ impl KeyError {
 
 /// Decodes the first PEM section whose label ends with `label`, or a text without sections. White
 /// space may appear anywhere, since keys are pasted from web pages.
-fn pem_section(text: &[u8], label: &str) -> Option<Vec<u8>> {
+fn pem_section(text: &[u8], label: &str) -> Option<Zeroizing<Vec<u8>>> {
     let text = std::str::from_utf8(text).ok()?;
     let base64 = match text.contains("-----") {
         false => text,
@@ -118,8 +148,9 @@ fn pem_section(text: &[u8], label: &str) -> Option<Vec<u8>> {
             text.split("-----").skip_while(|part| !is_head(part)).nth(1)?
         }
     };
-    let digits: Vec<_> = base64.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
-    BASE64.decode(&digits).ok().filter(|der| !der.is_empty())
+    let mut digits = Zeroizing::new(base64.as_bytes().to_vec());
+    digits.retain(|byte| !byte.is_ascii_whitespace());
+    BASE64.decode(&digits).ok().filter(|der| !der.is_empty()).map(Zeroizing::new)
 }
 
 fn is_public_key(pem: &[u8]) -> bool {
@@ -130,17 +161,22 @@ fn is_public_key(pem: &[u8]) -> bool {
 const MODULUS_LEN: usize = 256;
 
 /// A merchant's private key.
-pub struct SigningKey(RsaKeyPair);
+pub struct SigningKey(Private);
+
+enum Private {
+    Rsa(RsaKeyPair),
+    Sm2(Box<sm::SigningKey>),
+}
 
 impl SigningKey {
-    /// Reads PKCS#8 or PKCS#1.
+    /// Reads PKCS#8, PKCS#1 or SEC1.
     ///
     /// # Errors
     /// [`KeyError`].
     pub fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
         Self::parse(pem).map_err(|error| match error {
             KeyError::NoPrivateKey if Certificate::from_pem(pem).is_ok() => KeyError::IsCertificate,
-            KeyError::NoPrivateKey | KeyError::NotRsa2048 if is_public_key(pem) => {
+            KeyError::NoPrivateKey | KeyError::UnknownAlgorithm if is_public_key(pem) => {
                 KeyError::IsPublicKey
             }
             _ => error,
@@ -150,28 +186,47 @@ impl SigningKey {
     fn parse(pem: &[u8]) -> Result<Self, KeyError> {
         let der =
             pem_section(pem, "PRIVATE KEY").ok_or(KeyError::NoPrivateKey.or_format_of(pem))?;
-        let key = RsaKeyPair::from_pkcs8(&der).or_else(|_| RsaKeyPair::from_der(&der));
-        let key = key.map_err(|_| KeyError::NotRsa2048)?;
-        if key.public_modulus_len() != MODULUS_LEN {
-            return Err(KeyError::NotRsa2048);
-        }
-        Ok(Self(key))
+        let key = match RsaKeyPair::from_pkcs8(&der).or_else(|_| RsaKeyPair::from_der(&der)) {
+            Ok(key) => (key.public_modulus_len() == MODULUS_LEN).then_some(Private::Rsa(key)),
+            Err(_) => sm::SigningKey::from_der(&der).map(Private::Sm2),
+        };
+        key.map(Self).ok_or(KeyError::UnknownAlgorithm)
     }
 
-    /// Returns the RSASSA-PKCS1-v1_5 SHA-256 signature in Base64. It is deterministic.
-    pub fn sign(&self, message: &[u8]) -> String {
-        let mut signature = [0; MODULUS_LEN];
-        // The API requires a random source, but this scheme does not use it.
-        let rng = SystemRandom::new();
-        match self.0.sign(&RSA_PKCS1_SHA256, &rng, message, &mut signature) {
-            Ok(()) => BASE64.encode(&signature),
-            Err(_) => unreachable!("a key of 2048 bits signs every text"),
+    /// The key's suite.
+    pub fn suite(&self) -> Suite {
+        match self.0 {
+            Private::Rsa(_) => Suite::Rsa,
+            Private::Sm2(_) => Suite::Sm2,
         }
+    }
+
+    /// Returns the signature in Base64: RSASSA-PKCS1-v1_5 with SHA-256, or SM2 in DER. Both are
+    /// deterministic.
+    pub fn sign(&self, message: &[u8]) -> String {
+        let signature = match &self.0 {
+            Private::Rsa(key) => {
+                let mut signature = [0; MODULUS_LEN];
+                // The API requires a random source, but this scheme does not use it.
+                let rng = SystemRandom::new();
+                let signed = key.sign(&RSA_PKCS1_SHA256, &rng, message, &mut signature);
+                signed.ok().map(|()| BASE64.encode(&signature))
+            }
+            Private::Sm2(key) => key.sign(message).map(|it| BASE64.encode(it.as_bytes())),
+        };
+        // SM2 fails for about one text in 2^254.
+        signature.expect("a parsed key signs every text")
     }
 
     /// Whether the certificate belongs to this key.
     pub fn matches(&self, certificate: &Certificate) -> bool {
-        self.0.public_key().as_ref() == certificate.pkcs1_key
+        match (&self.0, &certificate.key.0) {
+            (Private::Rsa(key), Public::Rsa(_)) => {
+                key.public_key().as_ref() == certificate.pkcs1_key
+            }
+            (Private::Sm2(key), Public::Sm2(public)) => key.matches(public),
+            _ => false,
+        }
     }
 }
 
@@ -187,9 +242,10 @@ impl ClientCertificate {
     pub fn new(chain_pem: &[u8], key: &SigningKey) -> Result<Self, KeyError> {
         let chain: Result<_, _> = CertificateDer::pem_slice_iter(chain_pem).collect();
         let chain = chain.map_err(|_| KeyError::NoCertificate)?;
-        let der = key.0.as_der().map_err(|_| KeyError::NotRsa2048)?;
+        let Private::Rsa(key) = &key.0 else { return Err(KeyError::Sm2ForTls) };
+        let der = key.as_der().map_err(|_| KeyError::UnknownAlgorithm)?;
         let key = any_supported_type(&PrivateKeyDer::Pkcs8(der.as_ref().into()));
-        let key = key.map_err(|_| KeyError::NotRsa2048)?;
+        let key = key.map_err(|_| KeyError::UnknownAlgorithm)?;
         Ok(Self(Arc::new(CertifiedKey::new(chain, key).into())))
     }
 
@@ -205,7 +261,13 @@ impl ClientCertificate {
 
 /// A public key that verifies a provider's signatures.
 #[derive(Clone)]
-pub struct VerifyingKey(ParsedPublicKey);
+pub struct VerifyingKey(Public);
+
+#[derive(Clone)]
+enum Public {
+    Rsa(ParsedPublicKey),
+    Sm2(Box<sm::VerifyingKey>),
+}
 
 impl VerifyingKey {
     /// Reads a public key, X.509 or PKCS#1, or takes it from a certificate.
@@ -222,21 +284,36 @@ impl VerifyingKey {
         key.map_err(|error| SigningKey::parse(pem).map_or(error, |_| KeyError::IsPrivateKey))
     }
 
-    fn from_der(der: &[u8]) -> Result<Self, KeyError> {
-        let key = ParsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, der);
-        key.map(Self).map_err(|_| KeyError::NotRsa2048)
+    pub(crate) fn from_der(der: &[u8]) -> Result<Self, KeyError> {
+        let rsa = ParsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, der).ok().map(Public::Rsa);
+        let key = rsa.or_else(|| sm::VerifyingKey::from_der(der).map(Public::Sm2));
+        key.map(Self).ok_or(KeyError::UnknownAlgorithm)
     }
 
-    /// The key in X.509 form.
-    pub(crate) fn to_der(&self) -> Option<Vec<u8>> {
-        Some(self.0.as_der().ok()?.as_ref().to_vec())
+    /// The key's suite.
+    pub fn suite(&self) -> Suite {
+        match self.0 {
+            Public::Rsa(_) => Suite::Rsa,
+            Public::Sm2(_) => Suite::Sm2,
+        }
+    }
+
+    /// The key in X.509 form, if it is RSA.
+    pub(crate) fn rsa_der(&self) -> Option<Vec<u8>> {
+        let Public::Rsa(key) = &self.0 else { return None };
+        Some(key.as_der().ok()?.as_ref().to_vec())
     }
 
     /// Whether the Base64 signature of the message is valid under this key.
     pub fn verifies(&self, message: &[u8], signature: &str) -> bool {
-        BASE64
-            .decode(signature.as_bytes())
-            .is_ok_and(|signature| self.0.verify_sig(message, &signature).is_ok())
+        BASE64.decode(signature.as_bytes()).is_ok_and(|it| self.verifies_bytes(message, &it))
+    }
+
+    pub(crate) fn verifies_bytes(&self, message: &[u8], signature: &[u8]) -> bool {
+        match &self.0 {
+            Public::Rsa(key) => key.verify_sig(message, signature).is_ok(),
+            Public::Sm2(key) => key.verifies(message, signature),
+        }
     }
 }
 
@@ -251,7 +328,7 @@ pub struct Certificate {
     pub expiry_s: i64,
     /// The public key.
     pub key: VerifyingKey,
-    /// The public key in PKCS#1 encoding.
+    /// The public key in PKCS#1 encoding, if it is RSA.
     pkcs1_key: Vec<u8>,
 }
 
@@ -290,25 +367,52 @@ impl Certificate {
     }
 }
 
-/// The symmetric key with which a provider encrypts data (AES-256-GCM).
-pub struct SealingKey(LessSafeKey);
+/// The length of the secret behind a [`SealingKey`], in bytes.
+const SECRET_LEN: usize = 32;
+
+/// The symmetric key with which a provider encrypts data, with AES-256 or SM4 in GCM.
+pub struct SealingKey(Cipher);
+
+enum Cipher {
+    Aes(LessSafeKey),
+    Sm4(Box<sm::SealingKey>),
+}
 
 impl SealingKey {
     /// Creates a key from its 32 characters.
     ///
     /// # Errors
     /// [`KeyError::WrongLength`].
-    pub fn new(key: &[u8]) -> Result<Self, KeyError> {
-        let key = UnboundKey::new(&AES_256_GCM, key).map_err(|_| KeyError::WrongLength)?;
-        Ok(Self(LessSafeKey::new(key)))
+    pub fn new(suite: Suite, secret: &[u8]) -> Result<Self, KeyError> {
+        let cipher = match suite {
+            _ if secret.len() != SECRET_LEN => None,
+            Suite::Rsa => {
+                UnboundKey::new(&AES_256_GCM, secret).ok().map(LessSafeKey::new).map(Cipher::Aes)
+            }
+            Suite::Sm2 => sm::SealingKey::derive(secret).map(Cipher::Sm4),
+        };
+        cipher.map(Self).ok_or(KeyError::WrongLength)
+    }
+
+    /// The key's suite.
+    pub fn suite(&self) -> Suite {
+        match self.0 {
+            Cipher::Aes(_) => Suite::Rsa,
+            Cipher::Sm4(_) => Suite::Sm2,
+        }
     }
 
     /// Decrypts a Base64 ciphertext; `None` if it fails authentication.
     pub fn open(&self, nonce: &str, associated: &str, sealed: &str) -> Option<Vec<u8>> {
-        let nonce = Nonce::try_assume_unique_for_key(nonce.as_bytes()).ok()?;
         let mut text = BASE64.decode(sealed.as_bytes()).ok()?;
-        let len = self.0.open_in_place(nonce, Aad::from(associated), &mut text).ok()?.len();
-        text.truncate(len);
-        Some(text)
+        match &self.0 {
+            Cipher::Aes(key) => {
+                let nonce = Nonce::try_assume_unique_for_key(nonce.as_bytes()).ok()?;
+                let len = key.open_in_place(nonce, Aad::from(associated), &mut text).ok()?.len();
+                text.truncate(len);
+                Some(text)
+            }
+            Cipher::Sm4(key) => key.open(nonce.as_bytes(), associated.as_bytes(), &text),
+        }
     }
 }

@@ -7,7 +7,7 @@ use super::https::Provider;
 use super::transcript::Transcript;
 use super::{TIMEOUT, Trial, text};
 use crate::channel::wechatpay::oauth::{ServiceAccount, openid};
-use crate::channel::wechatpay::{lacks_page_appid, shared_appid};
+use crate::channel::wechatpay::{has_sm2_key, lacks_page_appid, shared_appid};
 use crate::config::AccessUrl;
 use crate::hex;
 use crate::link::https::Client;
@@ -15,6 +15,10 @@ use crate::secret::read_private;
 
 /// Tests the account's own AppSecret, or else the checkout's. Adds no check if neither is used.
 pub(super) fn check(trial: &Trial<'_>, provider: &Provider, transcript: &mut Transcript<'_>) {
+    if has_sm2_key(&*provider.adapter, trial.account) {
+        let reason = "unavailable with an SM2 key, so links and codes do not offer it";
+        return transcript.skip("paying inside WeChat", reason);
+    }
     let result = match ServiceAccount::of(&*provider.adapter, trial.account) {
         Some(own) => Some(exchange(trial, &provider.client, own)),
         None => exchange_as_checkout(trial, provider),

@@ -9,7 +9,7 @@ use crate::api::{
     RevokeCodeRequest,
 };
 use crate::auth::session::now_ms;
-use crate::channel::wechatpay::{self, lacks_page_appid, shared_appid};
+use crate::channel::wechatpay::{self, has_sm2_key, lacks_page_appid, shared_appid};
 use crate::engine::CHECKOUT_TAGS;
 use crate::engine::RejectKind;
 use crate::engine::routing::is_sign_tag;
@@ -234,8 +234,9 @@ fn terms(request: &CreateCodeRequest) -> Result<CodeTerms, ApiError> {
     Ok(CodeTerms { currency, min, max, created_ms, ends_ms: request.ends_ms.unwrap_or(0), store })
 }
 
-/// The merchant's WeChat Pay accounts, if none of them can identify payers inside WeChat.
-async fn accounts_without_oauth(site: &Context, owner: Owner) -> Result<Vec<String>, ApiError> {
+/// The merchant's WeChat Pay accounts, if none of them can be paid inside WeChat: those with an SM2
+/// key, and those that cannot identify payers.
+async fn outside_wechat(site: &Context, owner: Owner) -> Result<[Vec<String>; 2], ApiError> {
     let kind = ShortText::new(wechatpay::PROVIDER.kind.as_bytes()).unwrap_or_default();
     let own = wait(site.control.own_account(owner, kind)).await?;
     let sets = wait(site.control.accounts_after(owner, kind, &own)).await?;
@@ -250,19 +251,23 @@ async fn accounts_without_oauth(site: &Context, owner: Owner) -> Result<Vec<Stri
             lacks_page_appid(&**it, account, appid.unwrap_or_default())
         })
     };
-    Ok(if accounts.iter().all(lacks) { accounts } else { Vec::new() })
+    let is_sm2 = |account: &String| adapters.iter().any(|it| has_sm2_key(&**it, account));
+    let (sm2, rsa): (Vec<_>, Vec<_>) = accounts.into_iter().partition(is_sm2);
+    Ok(if rsa.iter().all(lacks) { [sm2, rsa] } else { Default::default() })
 }
 
 async fn created(site: &Context, mch: &str, code: &Code, mut done: String) -> ApiResult {
     // The code exists, so the request must not fail for a warning.
-    let without_oauth = accounts_without_oauth(site, Owner::Merchant(mch_id(mch)?)).await;
-    let without_oauth = without_oauth.unwrap_or_default();
+    let accounts = outside_wechat(site, Owner::Merchant(mch_id(mch)?)).await;
+    let [sm2, without_oauth] = accounts.unwrap_or_default();
     if !without_oauth.is_empty() {
         done += &format!(
             ". Warning: it cannot be paid inside WeChat until account {} has an app_secret, or \
              its appids.page lists the checkout's appid",
             without_oauth.join(" or ")
         );
+    } else if let Some(account) = sm2.first() {
+        done += &format!(". Warning: it cannot be paid inside WeChat, as {account} has an SM2 key");
     }
     Ok(json(&CodeCreated { done, code: view(code, site, mch), without_oauth }))
 }

@@ -7,7 +7,7 @@
 use super::account::{Account, AlipayKey};
 use super::envelope::Envelope;
 use super::{request, response, serial};
-use crate::keys::{Certificate, KeyError};
+use crate::keys::{Certificate, KeyError, Suite, VerifyingKey};
 use crate::{HostTime, HttpMessage, HttpRequest};
 use data_encoding::BASE64_MIME;
 use rustls_pki_types::CertificateDer;
@@ -61,7 +61,10 @@ pub(super) fn add(
     })?;
     let read = || Ok((parse_all(&pem)?, serial::of_first(&pem)?, Certificate::from_pem(&pem)?.key));
     let (chain, serial, key) = read().map_err(|why: KeyError| format!("the download {why}"))?;
-    trust.verify(&chain, now.seconds() as i64)?;
+    if key.suite() != account.key.suite() {
+        return Err(format!("the download {}", KeyError::MixedSuites));
+    }
+    trust.verify(&chain, key.suite(), now.seconds() as i64)?;
     let keys = &mut account.alipay_keys;
     keys.retain(|known| known.serial.as_ref() != Some(&serial));
     keys.insert(0, AlipayKey { serial: Some(serial), key });
@@ -76,7 +79,7 @@ fn content(body: &[u8]) -> Option<Vec<u8>> {
 }
 
 impl Trust {
-    fn verify(&self, chain: &Certificates, now_s: i64) -> Result<(), &'static str> {
+    fn verify(&self, chain: &Certificates, suite: Suite, now_s: i64) -> Result<(), &'static str> {
         let is_current = |it: &X509Certificate<'_>| {
             (it.validity.not_before.timestamp()..=it.validity.not_after.timestamp())
                 .contains(&now_s)
@@ -91,9 +94,9 @@ impl Trust {
         let issuers = chain.iter().take(CHAIN_MAX).chain(self.listed.iter().flatten());
         let issuers: Vec<_> = issuers.filter_map(parse).filter(is_current).collect();
         let path = std::iter::successors(Some(&leaf), |below| {
-            issuers.iter().find(|issuer| has_issued(issuer, below))
+            issuers.iter().find(|issuer| has_issued(suite, issuer, below))
         });
-        match path.take(CHAIN_MAX).any(|it| roots.iter().any(|root| has_issued(root, it))) {
+        match path.take(CHAIN_MAX).any(|it| roots.iter().any(|root| has_issued(suite, root, it))) {
             true => Ok(()),
             false => Err("it has no valid chain to `root`"),
         }
@@ -108,6 +111,17 @@ fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a [u8]> {
     certificate.subject().iter_common_name().next().map(|name| name.as_slice())
 }
 
-fn has_issued(issuer: &X509Certificate<'_>, issued: &X509Certificate<'_>) -> bool {
-    issuer.is_ca() && issued.verify_signature(Some(issuer.public_key())).is_ok()
+/// The root file serves both suites, but an account trusts only the chains of its own.
+fn has_issued(suite: Suite, issuer: &X509Certificate<'_>, issued: &X509Certificate<'_>) -> bool {
+    if !issuer.is_ca() {
+        return false;
+    }
+    match suite {
+        Suite::Rsa => issued.verify_signature(Some(issuer.public_key())).is_ok(),
+        // The parser cannot verify SM2.
+        Suite::Sm2 => VerifyingKey::from_der(issuer.public_key().raw).is_ok_and(|key| {
+            key.suite() == suite
+                && key.verifies_bytes(issued.tbs_certificate.as_ref(), &issued.signature_value.data)
+        }),
+    }
 }

@@ -153,7 +153,7 @@ impl Entry {
     fn with_public_key(&self, file: &KeysFile<'_>, name: &Path) -> Result<Account, FileError> {
         let key = file.read_secret(&self.key, SigningKey::from_pem)?;
         let alipay_key = file.read_public(name, VerifyingKey::from_pem)?;
-        check_is_not_own(&key, &alipay_key, &file.path_of(name))?;
+        check_alipay_key(&key, &alipay_key, &file.path_of(name))?;
         Ok(Account {
             app_id: self.app_id.clone(),
             seller_id: self.seller_id.clone(),
@@ -181,7 +181,7 @@ impl Entry {
             is_service_provider: self.service_provider,
             qr_product_code: self.qr_product_code.map(QrProduct::code),
             app_cert_sn: file.read_public(certificate, serial::of_first)?,
-            root_cert_sn: file.read_public(root, serial::of_roots)?,
+            root_cert_sn: file.read_public(root, |pem| serial::of_roots(pem, key.suite()))?,
             alipay_keys: self.alipay_keys(file, &key, expiries)?,
             trust: Some(Arc::new(self.trust(file, root)?)),
             key: Arc::new(key),
@@ -213,7 +213,7 @@ impl Entry {
             let (Certificate { key, expiry_s: ends_s, .. }, serial) =
                 file.read_public(name, read)?;
             let path = file.path_of(name);
-            check_is_not_own(own, &key, &path)?;
+            check_alipay_key(own, &key, &path)?;
             listed.push(AccountCertificate {
                 account: self.app_id.clone(),
                 path,
@@ -232,7 +232,10 @@ impl Entry {
     }
 }
 
-fn check_is_not_own(own: &SigningKey, key: &VerifyingKey, path: &Path) -> Result<(), FileError> {
+fn check_alipay_key(own: &SigningKey, key: &VerifyingKey, path: &Path) -> Result<(), FileError> {
+    if key.suite() != own.suite() {
+        return Err(FileError::of_key(path, KeyError::MixedSuites));
+    }
     match key.verifies(b"", &own.sign(b"")) {
         true => Err(FileError::of_key(path, KeyError::IsOwnKey)),
         false => Ok(()),

@@ -1,4 +1,4 @@
-//! The adapter for Alipay, which uses `gateway.do` with RSA2 signatures.
+//! The adapter for Alipay, which uses `gateway.do` with RSA2 or SM2 signatures.
 //!
 //! It has three products: `code`, where the merchant scans the payer's barcode or face; `order`,
 //! where the payer acts on an offer; and `agreement`, for recurring charges.

@@ -7,6 +7,7 @@ use super::account::Account;
 use super::sellers::{self, TOKEN};
 use super::terms::Terms;
 use super::{AGREEMENT, Shop, bill, form, parameters, sharing, yuan};
+use crate::keys::Suite;
 use crate::message::beijing_time;
 use crate::{
     Call, HostTime, HttpRequest, Product, ProviderCall, ProviderReply, Unsent, encode_operation,
@@ -382,12 +383,16 @@ pub(super) fn signed(
     now: HostTime,
 ) -> Result<String, Unsent> {
     let (timestamp, content) = (beijing_time(TIME_FORMAT, now.seconds())?, content.to_string());
+    let sign_type = match account.key.suite() {
+        Suite::Rsa => "RSA2",
+        Suite::Sm2 => "SM2",
+    };
     let mut fields = vec![
         ("app_id", &*account.app_id),
         ("method", method),
         ("format", "JSON"),
         ("charset", "utf-8"),
-        ("sign_type", "RSA2"),
+        ("sign_type", sign_type),
         ("timestamp", &timestamp),
         ("version", "1.0"),
         ("biz_content", &content),

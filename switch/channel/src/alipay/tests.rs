@@ -11,6 +11,7 @@ mod responses;
 mod service_provider;
 mod shares;
 mod signing;
+mod sm2;
 
 use super::*;
 use crate::keys::{SigningKey, VerifyingKey};

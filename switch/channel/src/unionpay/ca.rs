@@ -5,7 +5,7 @@
 //! `webpki`, because UnionPay's CA has issued certificates with SHA-1.
 
 use super::fields::{self, Fields};
-use crate::keys::{Certificate, KeyError};
+use crate::keys::{Certificate, KeyError, Suite};
 use crate::{HostTime, Unverified};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -19,6 +19,9 @@ pub(super) struct ChainCertificate {
 impl ChainCertificate {
     pub(super) fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
         let certificate = Certificate::from_pem(pem)?;
+        if certificate.key.suite() == Suite::Sm2 {
+            return Err(KeyError::Sm2AtUnionPay);
+        }
         let der = CertificateDer::from_pem_slice(pem).map_err(|_| KeyError::NoCertificate)?;
         Ok(Self { der, certificate })
     }

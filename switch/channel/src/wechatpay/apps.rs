@@ -15,6 +15,9 @@ use switch_contract::payer::PayerDetails;
 pub fn page_apps(adapter: &dyn Adapter, account: &str) -> Option<Vec<(ShortText, bool)>> {
     let wechat = order_adapter(adapter)?;
     let ((account, merchant), shared) = (wechat.account(account).ok()?, &*wechat.shop.appid);
+    if account.is_sm2() {
+        return Some(Vec::new());
+    }
     let apps = &account.apps;
     let own = account.service_account.as_ref().map(|it| &*it.appid);
     let tables = merchant.sub_mchid.and_then(|it| apps.merchants.get(it)).into_iter();
@@ -30,10 +33,16 @@ pub fn page_apps(adapter: &dyn Adapter, account: &str) -> Option<Vec<(ShortText,
 }
 
 /// Whether an account of this adapter takes orders, but has no AppSecret of its own and accepts no
-/// openid of this application.
+/// openid of this application. Neither would help one that [`has_sm2_key`], so it does not count.
 pub fn lacks_page_appid(adapter: &dyn Adapter, account: &str, appid: &str) -> bool {
     let works = |(own, has_secret): &(ShortText, bool)| *has_secret || own.as_str() == appid;
-    page_apps(adapter, account).is_some_and(|apps| !apps.iter().any(works))
+    !has_sm2_key(adapter, account)
+        && page_apps(adapter, account).is_some_and(|apps| !apps.iter().any(works))
+}
+
+/// Whether an account of this adapter takes orders, but none inside WeChat, as its key is SM2.
+pub fn has_sm2_key(adapter: &dyn Adapter, account: &str) -> bool {
+    order_adapter(adapter).and_then(|it| it.account(account).ok()).is_some_and(|it| it.0.is_sm2())
 }
 
 /// Returns the `appid` at the top of the adapter's keys file, if it takes orders.

@@ -58,7 +58,7 @@ pub(super) fn read<'a>(
 fn decrypt(product: &Product, account: &Account, body: &[u8]) -> Result<Callback, Unverified> {
     let unreadable = Unverified::Unreadable;
     let event: Event<'_> = serde_json::from_slice(body).map_err(|_| unreadable)?;
-    let text = event.resource.open(&account.seal).ok_or(Unverified::Undecryptable)?;
+    let text = event.resource.open(&account.seal)?;
     let parse_id = |text: &str| ChannelNo::parse(text.as_bytes()).map_err(|_| unreadable);
     let merchant = Merchant { mchid: &account.mchid, sub_mchid: None, sub_appid: None, appid: "" };
     match event.resource_type() {

@@ -4,7 +4,7 @@ use super::apps::{AppIds, Apps};
 use super::global::NotFoundCodes;
 use super::oauth::{API, ServiceAccount};
 use super::{Account, BARCODE_V2, PlatformKey, Shop, WechatPay, v2};
-use crate::keys::{ClientCertificate, KeyError};
+use crate::keys::{ClientCertificate, KeyError, Suite};
 use crate::{AccountCertificate, Digests, FileError, KeysFile, Loaded, Product};
 use protocol::message::DomainToken;
 use serde::Deserialize;
@@ -199,6 +199,9 @@ impl Entry {
     ) -> Result<Account, FileError> {
         let (certificate, key) =
             file.certified_key(&self.mchid, &self.certificate, &self.key, expiries)?;
+        if self.global && key.suite() == Suite::Sm2 {
+            return Err(FileError::of_key(&file.path_of(&self.key), KeyError::Sm2Abroad));
+        }
         let read = |known: &PublicKey| {
             file.read_public(&known.key, |pem| PlatformKey::public(known.id.clone(), pem))
         };

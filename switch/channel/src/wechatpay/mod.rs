@@ -25,7 +25,7 @@ pub(crate) mod signing;
 mod tests;
 mod v2;
 
-pub use apps::{lacks_page_appid, page_apps, shared_appid};
+pub use apps::{has_sm2_key, lacks_page_appid, page_apps, shared_appid};
 pub(crate) use global::check_sale;
 pub use global::{GLOBAL_BARCODE, GLOBAL_ORDER, lacks_refund_not_found, may_mean_not_found};
 pub use platform::PlatformKey;
@@ -35,7 +35,7 @@ pub use v2::BARCODE_V2;
 pub(crate) use v2::callback::reply as v2_callback_reply;
 
 use super::bill::Downloads;
-use super::keys::{KeyError, SealingKey, SigningKey};
+use super::keys::{KeyError, SealingKey, SigningKey, Suite};
 use super::{
     Adapter, Brand, Call, Callback, Contract, HostTime, HttpMessage, HttpRequest, ProbeError,
     Product, Provider, ProviderCall, ProviderReply, Remark, Unsent, Unverified, Wallet,
@@ -223,12 +223,12 @@ impl Account {
         api_key: &[u8],
         platform: Vec<PlatformKey>,
     ) -> Result<Self, KeyError> {
-        let (key, seal) = (Arc::new(key), Arc::new(SealingKey::new(api_key)?));
+        let seal = Arc::new(SealingKey::new(key.suite(), api_key)?);
         Ok(Self {
             mchid,
             is_global: false,
             serial,
-            key,
+            key: Arc::new(key),
             seal,
             platform,
             apps: Apps::default(),
@@ -247,6 +247,10 @@ impl Account {
         });
         self.platform.extend(fetched);
         self.platform.sort_by_key(|key| std::cmp::Reverse(key.expiry_s.unwrap_or(i64::MAX)));
+    }
+
+    fn is_sm2(&self) -> bool {
+        self.key.suite() == Suite::Sm2
     }
 
     fn has_public_key(&self) -> bool {
@@ -352,7 +356,16 @@ impl WechatPay {
         payer: &PayerDetails<'_>,
     ) -> Result<Merchant<'a>, &'static str> {
         let choose = |flow, payer| account.apps.choose(&self.shop.appid, merchant, flow, payer);
-        let chosen = choose(request::choose_flow(self.product, payer)?, Some(payer))?;
+        let flow = request::choose_flow(self.product, payer)?;
+        // WeChat Pay does not say how SM2 signs the parameters that start its wallet.
+        if account.is_sm2() && matches!(flow, Flow::Jsapi | Flow::App) {
+            // With the checkout's tags at fault, the payer is not told that the link is void.
+            return Err(match payer.encoded_tag("checkout") {
+                Some(_) => "tags: an account with an SM2 key cannot be paid inside WeChat",
+                None => "scene: an account with an SM2 key cannot be paid inside WeChat or an app",
+            });
+        }
+        let chosen = choose(flow, Some(payer))?;
         if *self.product != SIGN_ORDER {
             return Ok(chosen);
         }

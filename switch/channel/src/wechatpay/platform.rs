@@ -3,7 +3,7 @@
 //! A merchant has WeChat's public key, or fetches platform certificates. An old and a new
 //! certificate can be valid at the same time. Both kinds of key may sign during a migration.
 
-use crate::keys::{Certificate, KeyError, SealingKey, VerifyingKey};
+use crate::keys::{Certificate, KeyError, SealingKey, Suite, VerifyingKey};
 use crate::{HostTime, HttpMessage, Unverified};
 use serde::Deserialize;
 use std::borrow::Cow;
@@ -83,11 +83,18 @@ pub(super) struct Sealed<'a> {
 }
 
 impl Sealed<'_> {
-    /// Decrypts the text; `None` if the key is wrong or the data was altered.
-    pub(super) fn open(&self, seal: &SealingKey) -> Option<Vec<u8>> {
+    /// Decrypts the text with the key's cipher, which the text must name.
+    pub(super) fn open(&self, seal: &SealingKey) -> Result<Vec<u8>, Unverified> {
         let associated = self.associated_data.as_deref().unwrap_or("");
-        let known = self.algorithm == "AEAD_AES_256_GCM";
-        known.then(|| seal.open(&self.nonce, associated, &self.ciphertext)).flatten()
+        match (seal.suite(), &*self.algorithm) {
+            (Suite::Rsa, "AEAD_AES_256_GCM") | (Suite::Sm2, "AEAD_SM4_GCM") => {
+                let text = seal.open(&self.nonce, associated, &self.ciphertext);
+                text.ok_or(Unverified::Undecryptable)
+            }
+            // A merchant may have both suites, so this says nothing about the API key.
+            (Suite::Sm2, "AEAD_AES_256_GCM") => Err(Unverified::Unreadable),
+            _ => Err(Unverified::Undecryptable),
+        }
     }
 }
 
@@ -117,7 +124,7 @@ pub(super) fn certificates(
         serde_json::from_slice(received.body).map_err(|_| Unverified::Unreadable)?;
     let mut fetched = Vec::new();
     for entry in &list.data {
-        let pem = entry.encrypt_certificate.open(seal).ok_or(Unverified::Undecryptable)?;
+        let pem = entry.encrypt_certificate.open(seal)?;
         let key = PlatformKey::certificate(&pem).map_err(|_| Unverified::Unreadable)?;
         if key.id != entry.serial_no {
             return Err(Unverified::Forged);

@@ -109,7 +109,10 @@ impl ReceiverChange {
 
 /// Encrypts a name with the key that the request specifies in `Wechatpay-Serial`.
 fn encrypt_name(keys: &Account, name: &str, encrypt: Encrypt) -> Result<String, &'static str> {
-    let key = keys.platform.first().and_then(|it| it.key.to_der());
-    let key = key.ok_or("WeChat Pay's certificates have not been fetched yet")?;
+    let key = keys.platform.first().ok_or("WeChat Pay's certificates have not been fetched yet")?;
+    let key = key.key.rsa_der().filter(|_| !keys.is_sm2()).ok_or(
+        "an account with an SM2 key cannot send a receiver's name: omit a person's, or add the \
+         receiver in WeChat Pay's merchant console",
+    )?;
     Ok(BASE64.encode(&encrypt(&key, name.as_bytes()).ok_or("the name is too long to encrypt")?))
 }

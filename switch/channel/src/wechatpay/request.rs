@@ -6,6 +6,7 @@
 use super::{AGREEMENT, Account, Merchant, Shop, global, recurring, sharing};
 use crate::encode_operation;
 use crate::forwarded::Forwarded;
+use crate::keys::Suite;
 use crate::message::beijing_time;
 use crate::{HostTime, HttpRequest, Product, ProviderCall, Unsent};
 use data_encoding::HEXUPPER;
@@ -539,7 +540,11 @@ pub(super) fn probe(account: &Account) -> Unsigned {
 
 /// Builds the request that fetches the platform certificates.
 pub fn certificates_request(account: &Account, now: HostTime, nonce: &[u8; 16]) -> HttpRequest {
-    let path = if account.is_global { "/v3/global/certificates" } else { "/v3/certificates" };
+    let path = match account.key.suite() {
+        _ if account.is_global => "/v3/global/certificates",
+        Suite::Rsa => "/v3/certificates",
+        Suite::Sm2 => "/v3/certificates?algorithm_type=SM2",
+    };
     signed(account, Unsigned::get(path.to_owned()), now, nonce)
 }
 
@@ -553,8 +558,12 @@ pub(super) fn signed(
     let (timestamp, nonce) = (now.seconds(), HEXUPPER.encode(nonce));
     let message = format!("{method}\n{path}\n{timestamp}\n{nonce}\n{body}\n");
     let signature = account.key.sign(message.as_bytes());
+    let scheme = match account.key.suite() {
+        Suite::Rsa => "WECHATPAY2-SHA256-RSA2048",
+        Suite::Sm2 => "WECHATPAY2-SM2-WITH-SM3",
+    };
     let authorization = format!(
-        "WECHATPAY2-SHA256-RSA2048 mchid=\"{}\",nonce_str=\"{nonce}\",signature=\"{signature}\",\
+        "{scheme} mchid=\"{}\",nonce_str=\"{nonce}\",signature=\"{signature}\",\
          timestamp=\"{timestamp}\",serial_no=\"{}\"",
         account.mchid, account.serial
     );

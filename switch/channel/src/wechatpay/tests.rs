@@ -10,6 +10,7 @@ mod requests;
 mod responses;
 mod shares;
 mod signing;
+mod sm2;
 mod v2;
 
 use super::request::{Unsigned, signed};

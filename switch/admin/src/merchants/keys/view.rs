@@ -4,7 +4,7 @@ use super::{Account, snapshot, upkeep};
 use crate::api::{AccountKeys, KeysVersion};
 use crate::auth::session::now_ms;
 use crate::channel::stored::{self, Bundle, Field};
-use crate::channel::wechatpay::{lacks_page_appid, shared_appid};
+use crate::channel::wechatpay::{has_sm2_key, lacks_page_appid, shared_appid};
 use crate::engine::keys::Slot;
 use crate::metrics::ChannelMetrics;
 use crate::metrics::provider::KeyStatus;
@@ -116,8 +116,11 @@ impl Account<'_> {
     }
 
     fn sign_in_warning(&self, appid: &str) -> Option<String> {
-        let mut adapters = self.channels().filter_map(|it| it.provider.adapter());
-        let lacks = adapters.any(|it| lacks_page_appid(&*it, self.id.as_str(), appid));
+        let adapters = || self.channels().filter_map(|it| it.provider.adapter());
+        if adapters().any(|it| has_sm2_key(&*it, self.id.as_str())) {
+            return Some("payments inside WeChat or an app are unavailable with an SM2 key".into());
+        }
+        let lacks = adapters().any(|it| lacks_page_appid(&*it, self.id.as_str(), appid));
         (lacks && self.site.checkout_url.is_some()).then(|| {
             format!("payments inside WeChat need an app_secret, or {appid} in appids.page")
         })

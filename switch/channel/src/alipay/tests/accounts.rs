@@ -1,6 +1,7 @@
 //! Tests of the keys file, certificate SNs, and the probe that checks the keys.
 
 use super::*;
+use crate::keys::Suite;
 
 /// The time at which the vectors' certificates expire, in Unix seconds.
 const EXPIRY_S: i64 = 2_426_055_729;
@@ -24,8 +25,8 @@ fn certificates_have_the_sns_of_the_vectors() {
     let others = include_str!("../vectors/other_roots.pem");
     let roots = [others, ROOT, others, file("app.crt")].concat();
     let names = [text(&expected, "alipay_root_cert_sn"), text(&expected, "app_cert_sn")];
-    assert_eq!(serial::of_roots(roots.as_bytes()).unwrap(), names.join("_"));
-    assert!(serial::of_roots(others.as_bytes()).is_err());
+    assert_eq!(serial::of_roots(roots.as_bytes(), Suite::Rsa).unwrap(), names.join("_"));
+    assert!(serial::of_roots(others.as_bytes(), Suite::Rsa).is_err());
 }
 
 #[test]

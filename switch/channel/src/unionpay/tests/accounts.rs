@@ -1,6 +1,7 @@
 //! The keys file, the probe, and who may sign for UnionPay.
 
 use super::*;
+use crate::keys::tests as sm;
 use switch_contract::testing::content;
 
 /// A time at which all certificates have expired.
@@ -75,6 +76,18 @@ fn a_bad_certificate_disables_its_accounts() {
     let watched = load(&BARCODE, KEYS, NOW).unwrap().certificates;
     let names = watched.iter().map(|it| it.path.to_str().unwrap());
     assert!(names.eq(["cert.pem", "root.cer", "middle.cer"]));
+}
+
+#[test]
+fn neither_a_merchant_nor_a_signer_may_use_sm2() {
+    let sm2 = [("cert.pem", sm::MERCHANT_CERTIFICATE), ("key.pem", sm::MERCHANT_KEY)];
+    let files = sm2.into_iter().chain(FILES).chain([("keys", KEYS)]);
+    let files: Vec<(&str, Vec<u8>)> = files.map(|(name, text)| (name, text.into())).collect();
+    let (path, now_s) = (Path::new("keys"), sm::NOW_S);
+    let file = KeysFile { path, callbacks: "", access: "", now_s, files: &files };
+    let (_, error) = (PROVIDER.load)(&BARCODE, &file).unwrap().broken.remove(0);
+    assert_eq!(error.message, "cert.pem: is SM2, but UnionPay accounts need RSA");
+    assert_rejected(check_probe(KEYS, "34", sm::PROVIDER_CERTIFICATE, NOW), "is SM2");
 }
 
 #[test]
