@@ -32,7 +32,7 @@ struct World {
 }
 
 /// Enables the checkout behind this URL, and returns its address.
-fn add_checkout(deployment: &Deployment, url: &str) -> String {
+pub(crate) fn add_checkout(deployment: &Deployment, url: &str) -> String {
     deployment.write("link.key", &"5a".repeat(32));
     deployment.set("checkout.listen", deployment.local(5)).set("checkout.url", url);
     deployment.set("checkout.link_key", "link.key");
@@ -151,7 +151,7 @@ pub(crate) fn actions_path(page: &Response) -> Option<&str> {
 }
 
 /// A payer's browser that runs no scripts, behind a proxy that reports `address`.
-struct Payer<'a> {
+pub(crate) struct Payer<'a> {
     url: &'a str,
     origin: &'a str,
     address: String,
@@ -159,9 +159,13 @@ struct Payer<'a> {
     cookies: String,
 }
 
-impl Payer<'_> {
+impl<'a> Payer<'a> {
+    pub(crate) fn new(url: &'a str, agent: &'a str) -> Self {
+        Self { url, origin: url, address: "2001:db8::1".to_owned(), agent, cookies: String::new() }
+    }
+
     /// Sends a POST if there is a body, and otherwise a GET.
-    fn send(&mut self, url: &str, body: &str) -> Response {
+    pub(crate) fn send(&mut self, url: &str, body: &str) -> Response {
         let headers = [
             ("Origin", self.origin),
             ("X-Forwarded-For", self.address.as_str()),
@@ -184,11 +188,11 @@ impl Payer<'_> {
         path.unwrap_or_else(|| panic!("{response:?}")).to_owned()
     }
 
-    fn pay(&mut self, link: &str, body: &str) -> Value {
+    pub(crate) fn pay(&mut self, link: &str, body: &str) -> Value {
         self.send(&format!("{link}/pay"), body).json()
     }
 
-    fn status(&mut self, link: &str) -> Value {
+    pub(crate) fn status(&mut self, link: &str) -> Value {
         self.send(&format!("{link}/status"), "").json()
     }
 }

@@ -88,6 +88,7 @@ mod signals;
 mod signing;
 mod simulated_host;
 mod site_health;
+mod sm2;
 mod snapshot;
 mod staff;
 mod stored_webhooks;

@@ -111,9 +111,15 @@ impl Deployment {
 
     /// Creates a simulator's files without starting it.
     pub fn init_wallet(&self, provider: Provider) {
+        self.init_wallet_with(provider, &[]);
+    }
+
+    /// As [`Self::init_wallet`], with more options for `--init`.
+    pub fn init_wallet_with(&self, provider: Provider, options: &[&str]) {
         let (kind, listen) = (provider.kind(), self.local(provider.port()));
         let config = self.path(&format!("{kind}.toml"));
-        done(&self.loadgen(&["channel", "--config", &config, "--init", kind, "--listen", &listen]));
+        let args = ["channel", "--config", &config, "--init", kind, "--listen", &listen];
+        done(&self.loadgen(&[&args[..], options].concat()));
     }
 
     pub fn start_wallet(&self, provider: Provider, plan: &str) -> Wallet {
