@@ -38,9 +38,9 @@ use loadgen_load::drive::{Options, Part, Session};
 use loadgen_load::pace::{Pace, TICK};
 use loadgen_load::plan::encode::Encoder;
 use loadgen_load::plan::{Op, Plan};
-use loadgen_simulators::acquirer;
 use loadgen_simulators::native::book::Entry;
 use loadgen_simulators::native::ledger;
+use loadgen_simulators::{acquirer, qfpay};
 pub use log::Source;
 use merge::{Merged, SiteLog};
 use std::path::{Path, PathBuf};
@@ -317,6 +317,10 @@ pub fn audit(evidence: &Evidence, state: AuditConditions) -> Result<Audit, Failu
     }
     read_ledger(&evidence.ledger, &mut auditor)?;
     acquirer::ledger::read(&evidence.ledger, |entry| auditor.check_host_entry(&entry))?;
+    qfpay::cancellations(&evidence.ledger, |id| {
+        let detail = format!("QFPay received a cancellation of {id:?}, which can return its money");
+        auditor.report_log(rule::Rule::LoggedFirst, detail);
+    })?;
     ledger::shares(&evidence.ledger, |charge, share| auditor.check_share_entry(charge, share))?;
     // After a restore, the switch looks for lost payments by querying every account for every
     // possible ID. Queries that found nothing then do not indicate a wrong account.

@@ -11,11 +11,11 @@ use std::process::Command;
 
 /// The offset of the callback port within each site's ports.
 pub(super) const CALLBACKS_PORT: u16 = 4;
-/// The offset of each provider's two ports, in the order of `start_providers::all`. The last four
+/// The offset of each provider's two ports, in the order of `providers::all`. The last four
 /// lie in the ranges of sites 3 to 6, which do not use them.
 const PROVIDER_PORTS: [u16; 8] = [92, 94, 96, 98, 25, 35, 45, 55];
 
-const _: () = assert!(providers::WALLETS.len() < PROVIDER_PORTS.len());
+const _: () = assert!(providers::COUNT <= PROVIDER_PORTS.len());
 
 /// Returns each provider with the offsets of its ports.
 pub(super) fn ports() -> impl Iterator<Item = (&'static Kind, [u16; 2])> {

@@ -17,6 +17,7 @@ mod pending;
 pub mod phone;
 mod plan;
 pub mod providers;
+pub mod qfpay;
 pub mod test_values;
 pub mod unionpay;
 pub mod web;

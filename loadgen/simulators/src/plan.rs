@@ -4,6 +4,7 @@
 use super::acquirer::CardFaults;
 use super::faults::{Distribution, Faults, Late, Outage};
 use super::pending::Slow;
+use super::qfpay::QfPayFaults;
 use super::web::bill::BillFaults;
 use super::web::plan::WebFaults;
 use super::wechatpay::WechatFaults;
@@ -88,6 +89,8 @@ pub struct FaultArgs {
     pub(crate) web: WebFaults,
     #[command(flatten)]
     pub(crate) bills: BillFaults,
+    #[command(flatten)]
+    pub(crate) qfpay: QfPayFaults,
     #[command(flatten)]
     pub(crate) wechat: WechatFaults,
     #[command(flatten)]

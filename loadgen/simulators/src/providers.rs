@@ -1,13 +1,21 @@
 //! The table of simulated providers. The load, the cluster, the phone, the sandbox and the drills
-//! read it, so a new wallet needs only its folder and a line in [`WALLETS`].
+//! read it, so a new wallet needs only its folder and a line in [`WALLETS`], and an aggregator one
+//! in `AGGREGATORS`.
 
 use crate::web::Kind;
-use crate::{acquirer, alipay, unionpay, wechatpay};
+use crate::{acquirer, alipay, qfpay, unionpay, wechatpay};
 use loadgen_common::Failure;
 
 /// All wallets, in the order that the sandbox's routes prefer. Append new ones: ports and the
 /// requests of stored runs depend on the order.
 pub const WALLETS: &[&WalletKind] = &[&wechatpay::WALLET, &alipay::WALLET, &unionpay::WALLET];
+
+/// The providers that take the payments of those wallets under their own protocol. They have no
+/// barcodes, offers or app of their own, and are not in the sandbox.
+const AGGREGATORS: &[&Kind] = &[&qfpay::KIND];
+
+/// The number of providers in [`all`].
+pub const COUNT: usize = WALLETS.len() + 1 + AGGREGATORS.len();
 
 /// The wallets that also accept SM2. Each differs from its usual [`Kind`] only in the keys that it
 /// creates.
@@ -40,19 +48,25 @@ pub struct WalletKind {
 }
 
 impl Kind {
-    /// Whether it is in [`WALLETS`]. Otherwise it is the acquirer's host.
+    /// Whether it is a wallet or an aggregator of wallets. Otherwise it is the acquirer's host.
     pub fn is_wallet(&self) -> bool {
         *self != acquirer::KIND
     }
 }
 
+/// The wallets and their aggregators.
 pub(crate) fn wallets() -> impl Iterator<Item = &'static Kind> {
-    WALLETS.iter().map(|wallet| wallet.kind)
+    all().filter(|kind| kind.is_wallet())
 }
 
 /// The wallets, and then the acquirer's host.
+pub fn in_sandbox() -> impl Iterator<Item = &'static Kind> {
+    WALLETS.iter().map(|wallet| wallet.kind).chain([&acquirer::KIND])
+}
+
+/// All providers. The aggregators come last, so that they shift no port of a saved sandbox.
 pub fn all() -> impl Iterator<Item = &'static Kind> {
-    wallets().chain([&acquirer::KIND])
+    in_sandbox().chain(AGGREGATORS.iter().copied())
 }
 
 pub(crate) fn by_name(name: &str) -> Option<&'static Kind> {

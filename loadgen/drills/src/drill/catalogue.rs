@@ -418,6 +418,7 @@ all.push(super::scenarios::checkout::drill());
 all.push(super::scenarios::restore::drill());
     all.push(super::scenarios::peak_day::drill());
     all.push(super::scenarios::bad_days::drill());
+    all.extend(super::scenarios::qfpay::drills());
     all
 }
 
@@ -449,6 +450,9 @@ fn apply_args(mut drill: Drill, args: &DrillArgs) -> Drill {
     if let Sequence::BadDays(options) = &mut drill.sequence {
         (options.only, options.is_quick) = (args.only.clone(), args.quick);
         drill.share = super::scenarios::bad_days::NATIVE_RATE / args.full_rate();
+    }
+    if drill.targets.qfpay {
+        super::scenarios::qfpay::apply_args(&mut drill, args);
     }
     if let Sequence::PeakDay(options) = &mut drill.sequence {
         (options.sales, options.is_quick) = (args.sales, args.quick);
@@ -546,6 +550,7 @@ mod tests {
             "notice-never",          // In bad-days.
             "notice-other-suite",    // In wechatpay-sm2 and alipay-sm2.
             "platform-certificate",  // --rotate-at raises it.
+            "qfpay",                 // In qfpay.
             "v2",                    // Chooses a reading of the protocol.
             "global-reading",        // In wechat-global.
             "recurring-delay-ms",    // Not a fault.

@@ -40,7 +40,7 @@ use losses::Losses;
 use plan::PlanFile;
 use preparation::Preparation;
 use scenarios::{
-    checkout, lifecycle, open_payments, peak_day, restore, risk, slow_providers, steady,
+    checkout, lifecycle, open_payments, peak_day, qfpay, restore, risk, slow_providers, steady,
     two_acquirers, wallet_down, wechat_global,
 };
 use script::Script;
@@ -328,7 +328,10 @@ async fn deploy_and_run(
         (gear.merchants, gear.second_acquirer, gear.one_account) = (Some(1), true, true);
         gear.configure = Some(two_acquirers::configure);
     }
-    if matches!(drill.sequence, Sequence::Restore | Sequence::TwoAcquirers) {
+    if drill.targets.qfpay {
+        (gear.currency, gear.leaves_open) = (Some("HKD"), args.quick);
+    }
+    if drill.targets.qfpay || matches!(drill.sequence, Sequence::Restore | Sequence::TwoAcquirers) {
         tokio::select! {
             () = restore::avoid_change_of_day(providers) => {}
             () = stop.notified() => return Err(stopped()),
@@ -535,9 +538,15 @@ async fn run_repetition(
         && drill.targets.losses.is_none()
         && !drill.targets.peak_day
         && !drill.targets.bad_days;
-    let not_final = tokio::select! {
-        not_final = stage.await_final(stop) => not_final?,
-        never = open_payments::act_as_operators(stage), if has_operators => match never {},
+    let not_final = if drill.targets.qfpay {
+        let (not_final, goals) = qfpay::finish(stage, stop).await?;
+        record.0.found.goals = goals;
+        not_final
+    } else {
+        tokio::select! {
+            not_final = stage.await_final(stop) => not_final?,
+            never = open_payments::act_as_operators(stage), if has_operators => match never {},
+        }
     };
     let later = sales::payable_later(stage, &outcome)?;
     record.0.found.sales.add(&sales::of_load(&outcome, &later));

@@ -25,6 +25,9 @@ pub(crate) struct InDoubtEntry {
     /// The channel ID.
     pub(crate) channel: String,
     pub(crate) amount: i64,
+    /// The charge or refund ID that was sent to the provider.
+    #[serde(rename = "number", default)]
+    pub(crate) provider_id: String,
     #[serde(rename = "said")]
     pub(crate) response: Option<LastResponse>,
 }

@@ -427,6 +427,7 @@ fn goals_of(table: Table, mistakes: &mut Vec<String>) -> Targets {
         two_acquirers: false,
         peak_day: false,
         bad_days: false,
+        qfpay: false,
     };
     goals.reject_unknown();
     targets

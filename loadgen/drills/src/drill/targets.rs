@@ -64,6 +64,8 @@ pub(super) struct Targets {
     pub(super) peak_day: bool,
     /// The targets of each scenario of the drill `bad-days`.
     pub(super) bad_days: bool,
+    /// Sales complete within QFPay's quota, and few of them need operators.
+    pub(super) qfpay: bool,
 }
 
 impl fmt::Display for Targets {
@@ -114,6 +116,7 @@ impl fmt::Display for Targets {
         parts.extend(self.two_acquirers.then(|| super::scenarios::two_acquirers::GOALS.to_owned()));
         parts.extend(self.peak_day.then(|| super::scenarios::peak_day::GOALS.to_owned()));
         parts.extend(self.bad_days.then(|| super::scenarios::bad_days::GOALS.to_owned()));
+        parts.extend(self.qfpay.then(|| super::scenarios::qfpay::GOALS.to_owned()));
         parts.push("every payment is final".to_owned());
         f.write_str(&parts.join(", "))
     }

@@ -121,7 +121,7 @@ impl Sandbox {
         }
         println!("Starting three sites, an HTTP API server, and simulated wallets and cards ...");
         let has_yesterday = !resumes && !args.no_yesterday && can_turn_back_the_clock();
-        let providers = providers::all().map(|kind| {
+        let providers = providers::in_sandbox().map(|kind| {
             let faults = if kind.is_wallet() { &WALLET_ARGS[..] } else { &ACQUIRER_ARGS };
             ProviderSetup { kind, faults: faults.iter().map(ToString::to_string).collect() }
         });

@@ -343,9 +343,14 @@ impl<T: Terms> Book<T> {
         }
     }
 
+    /// Records for the audit that a request about an ID should not have been sent.
+    pub(crate) fn log_forbidden(&mut self, id: &str, account: (&str, Option<&str>), now_ms: u64) {
+        self.changes.push(Entry::new(account, id, Op::Forbidden, State::Notpay, now_ms));
+    }
+
     /// Applies a change: a new one, or one read from the ledger.
     pub(super) fn apply(&mut self, entry: &Entry<T>) {
-        if entry.did == Op::Missed {
+        if matches!(entry.did, Op::Missed | Op::Forbidden) {
             return;
         }
         if let Some(terms) = &entry.order {

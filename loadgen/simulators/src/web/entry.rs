@@ -31,6 +31,8 @@ pub enum Op {
     Unsign,
     /// No change: a request named an ID that the account does not have.
     Missed,
+    /// No change: a request arrived that no merchant may send.
+    Forbidden,
 }
 
 /// The state of an order or a refund, in WeChat Pay's terms for every provider. A paid order with
@@ -151,7 +153,7 @@ impl<T> Entry<T> {
             Op::Cancel => kind::REVERSE,
             Op::Refund | Op::Repay | Op::External => kind::REFUND,
             Op::Share => kind::SHARE,
-            Op::Missed | Op::Sign | Op::Unsign => kind::QUERY,
+            Op::Missed | Op::Forbidden | Op::Sign | Op::Unsign => kind::QUERY,
         };
         let status = match (self.state, self.did) {
             (State::Success, _) => ChannelStatus::Success,

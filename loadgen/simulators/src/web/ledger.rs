@@ -67,7 +67,7 @@ pub fn read(
     mut apply: impl FnMut(&crate::native::book::Entry),
 ) -> Result<bool, Failure> {
     lines(dir, kind, |entry: Entry<IgnoredAny>| {
-        if !matches!(entry.did, Op::Missed | Op::Share | Op::Sign | Op::Unsign) {
+        if !matches!(entry.did, Op::Missed | Op::Forbidden | Op::Share | Op::Sign | Op::Unsign) {
             apply(&entry.for_audit());
         }
     })

@@ -9,6 +9,7 @@ pub(super) mod degraded;
 pub(super) mod lifecycle;
 pub(super) mod open_payments;
 pub(super) mod peak_day;
+pub(super) mod qfpay;
 pub(super) mod restore;
 pub(super) mod risk;
 pub(super) mod slow_providers;
