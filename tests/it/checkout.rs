@@ -6,6 +6,7 @@ mod expiry;
 mod isolation;
 mod links;
 mod page;
+mod qfpay;
 mod service_accounts;
 
 use serde_json::{Value, json};

@@ -72,6 +72,7 @@ mod progress;
 mod proposals;
 mod proxy;
 mod python;
+mod qfpay;
 mod reach;
 mod ready;
 mod released;

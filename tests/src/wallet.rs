@@ -16,22 +16,24 @@ pub enum Provider {
     WeChat,
     Alipay,
     UnionPay,
+    QfPay,
 }
 
 impl Provider {
     /// Its name in configurations and commands.
     pub fn kind(self) -> &'static str {
-        ["wechatpay", "alipay", "unionpay"][self as usize]
+        ["wechatpay", "alipay", "unionpay", "qfpay"][self as usize]
     }
 
     /// The prefix of its files' names in `channels/`.
     pub fn files(self) -> &'static str {
-        ["wechat", "alipay", "unionpay"][self as usize]
+        ["wechat", "alipay", "unionpay", "qfpay"][self as usize]
     }
 
     /// One of its payers' barcodes. Numbers up to 999 give different ones.
     pub fn barcode(self, number: u64) -> String {
-        let start = ["134567890123456", "287634438256643", "6220001234567890"][self as usize];
+        let start = ["134567890123456", "287634438256643", "6220001234567890", "287634438256644"]
+            [self as usize];
         format!("{start}{number:03}")
     }
 
@@ -61,7 +63,7 @@ impl Wallet {
 
     /// The ID of an account in the keys file.
     pub fn account(&self, at: usize) -> String {
-        let key = ["mchid", "app_id", "mer_id"][self.provider as usize];
+        let key = ["mchid", "app_id", "mer_id", "app_code"][self.provider as usize];
         self.keys().text(&format!("accounts[{at}].{key}"))
     }
 
@@ -109,6 +111,10 @@ impl Deployment {
         self.start_wallet(provider, plan)
     }
 
+    pub fn wallet_address(&self, provider: Provider) -> String {
+        self.local(provider.port())
+    }
+
     /// Creates a simulator's files without starting it.
     pub fn init_wallet(&self, provider: Provider) {
         self.init_wallet_with(provider, &[]);
@@ -116,7 +122,7 @@ impl Deployment {
 
     /// As [`Self::init_wallet`], with more options for `--init`.
     pub fn init_wallet_with(&self, provider: Provider, options: &[&str]) {
-        let (kind, listen) = (provider.kind(), self.local(provider.port()));
+        let (kind, listen) = (provider.kind(), self.wallet_address(provider));
         let config = self.path(&format!("{kind}.toml"));
         let args = ["channel", "--config", &config, "--init", kind, "--listen", &listen];
         done(&self.loadgen(&[&args[..], options].concat()));
@@ -128,7 +134,7 @@ impl Deployment {
         let [config, plan] = ["toml", "plan"].map(|ending| self.path(&name(ending)));
         let args = ["channel", "--config", &config, "--plan", &plan];
         let process = self.loadgen_ready(&name("out"), &args);
-        let url = format!("https://{}", self.local(provider.port()));
+        let url = format!("https://{}", self.wallet_address(provider));
         Wallet { process, provider, url, dir: self.file("") }
     }
 
