@@ -40,16 +40,16 @@ pub(crate) struct WebFaults {
     /// `listen` and `also_listen`, or is `all`. WAY is refuse, hang or 502. May be repeated.
     #[arg(long, value_parser = Down::parse)]
     pub(crate) down: Vec<Down>,
-    /// WeChat Pay and Alipay: requests per second that each account or sub-merchant may send:
+    /// All but UnionPay: requests per second that each account or sub-merchant may send:
     /// charges:N, queries:N or refunds:N. With :ACCOUNT, only that one. May be repeated.
     #[arg(long, value_parser = Quota::parse)]
     pub(crate) quota: Vec<Quota>,
-    /// WeChat Pay and Alipay: requests that are rejected at random and not executed:
+    /// All but UnionPay: requests that are rejected at random and not executed:
     /// all:PERCENT:WAY or charges:PERCENT:WAY. WAY is throttle (as for --quota), an unsigned 429 or
     /// 503, or hang.
     #[arg(long, value_parser = Reject::parse)]
     pub(crate) reject: Option<Reject>,
-    /// WeChat Pay and Alipay: write each valid request to KIND-requests.jsonl, beside the ledger.
+    /// All but UnionPay: write each valid request to KIND-requests.jsonl, beside the ledger.
     /// Read only at the start.
     #[arg(long)]
     pub(crate) log_requests: bool,
@@ -67,7 +67,7 @@ pub(crate) struct WebFaults {
     /// response is the second one's, ORDERPAID or OUT_TRADE_NO_USED.
     #[arg(long, default_value = "0%", value_parser = parse_percent)]
     pub(crate) heard_twice: f64,
-    /// Alipay and UnionPay: the code of barcode payments that are declined at once, such as
+    /// Alipay, UnionPay and QFPay: the code of barcode payments that are declined at once, such as
     /// ACQ.BUYER_NOT_EXIST or 88. WeChat Pay: the code of recurring charges that fail. It may be one
     /// that no document lists.
     #[arg(long, value_name = "CODE", value_parser = parse_code)]
