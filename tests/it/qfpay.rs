@@ -185,11 +185,14 @@ fn a_429_is_no_decline() {
 
 #[test]
 fn a_barcode_that_stays_pending_becomes_manual_and_is_never_cancelled() {
-    let world = World::serving(NEVER_PAYS, |it| {
+    let mut world = World::serving(NEVER_PAYS, |it| {
+        it.share_clock();
         it.set("channels[1].in_doubt_alarm_ms", 2_000).set("channels[1].manual_after_ms", 2_000);
         it.set("channels[1].reverse_after_ms", 500);
     });
     world.charge("pending");
+    world.caller.reaches("pending", "WAIT_PAYER");
+    world.restart_at(world.deployment.now_ms() + 20 * MINUTE_MS);
     world.caller.reaches("pending", "MANUAL");
     let ledger = world.wallet.ledger();
     assert!(ledger.contains("USERPAYING") && !ledger.contains("forbidden"), "{ledger}");

@@ -13,7 +13,7 @@ pub(super) const CA: &str = "channels/qfpay-ca.pem";
 /// The number of a drill's merchants that use the second account. They make a third of the load.
 const ON_SECOND_ACCOUNT: u32 = 30;
 
-/// The sites query early and probe rarely, and soon pass a pending barcode to the operators.
+/// The sites query early and probe rarely, and soon pass a barcode in doubt to the operators.
 pub(super) const DRILL_CHANNELS: &str = r#"
 [[channels]]
 number = ORDER_NUMBER
@@ -41,6 +41,7 @@ reply_timeout_ms = 2000
 idle_probe_ms = 60000
 first_query_after_ms = 1000
 query_plan_ms = [2000, 4000]
+payer_plan_ms = [3000, 5000]
 refund_plan_ms = [2000, 4000]
 in_doubt_alarm_ms = 25000
 manual_after_ms = 25000
