@@ -65,8 +65,12 @@ mod tests {
         let issued = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
         let mut roots = rustls::RootCertStore::empty();
         roots.add(issued.cert.der().clone()).unwrap();
-        let client = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
-        let server = (ServerConfig::builder().with_no_client_auth())
+        let provider = Arc::new(crate::tls::crypto_provider());
+        let client = ClientConfig::builder_with_provider(Arc::clone(&provider));
+        let client = client.with_safe_default_protocol_versions().unwrap();
+        let client = client.with_root_certificates(roots).with_no_client_auth();
+        let server = ServerConfig::builder_with_provider(provider);
+        let server = (server.with_safe_default_protocol_versions().unwrap().with_no_client_auth())
             .with_single_cert(vec![issued.cert.der().clone()], issued.signing_key.into());
         let (client, server) = (Arc::new(client), TlsAcceptor::from(Arc::new(server.unwrap())));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
