@@ -56,6 +56,8 @@ impl VerifyingKey {
     }
 
     pub(super) fn verifies(&self, message: &[u8], der: &[u8]) -> bool {
+        #[cfg(test)]
+        super::tests::VERIFICATIONS.with(|count| count.set(count.get() + 1));
         Signature::from_der(der).is_ok_and(|signature| self.0.verify(message, &signature).is_ok())
     }
 }

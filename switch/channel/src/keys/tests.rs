@@ -5,6 +5,7 @@ use aes_gcm::KeyInit;
 use aes_gcm::aead::consts::U12;
 use aes_gcm::aead::{Aead, Payload};
 use data_encoding::HEXLOWER;
+use std::cell::Cell;
 
 /// A time at which the certificates are valid, in Unix seconds.
 pub(crate) const NOW_S: i64 = 1_800_000_000;
@@ -15,6 +16,11 @@ pub(crate) const PROVIDER_PUBLIC: &str = include_str!("vectors/provider_pub.pem"
 pub(crate) const PROVIDER_CERTIFICATE: &str = include_str!("vectors/provider_cert.pem");
 pub(crate) const API_KEY: &str = "0123456789abcdef0123456789abcdef";
 pub(crate) const NONCE: &str = "0123456789ab";
+
+thread_local! {
+    /// The number of SM2 verifications on this thread.
+    pub(crate) static VERIFICATIONS: Cell<usize> = const { Cell::new(0) };
+}
 
 pub(crate) fn sign(key: &str, message: &str) -> String {
     SigningKey::from_pem(key.as_bytes()).unwrap().sign(message.as_bytes())

@@ -87,6 +87,30 @@ fn the_named_key_selects_the_suite_and_a_query_replaces_a_callback_of_the_other(
 }
 
 #[test]
+fn a_callback_is_verified_once_however_many_accounts_share_its_key() {
+    let listing = |id: &str, pem: &str, api_key: &[u8]| {
+        let key = SigningKey::from_pem(sm::MERCHANT_KEY.as_bytes()).unwrap();
+        let platform = vec![PlatformKey::public(id.into(), pem.as_bytes()).unwrap()];
+        Account::new(MCHID.into(), "02".into(), key, api_key, platform).unwrap()
+    };
+    let owner = listing("03", sm::PROVIDER_PUBLIC, sm::API_KEY.as_bytes());
+    let [sharer, stranger] = ["03", "04"].map(|id| listing(id, sm::PROVIDER_PUBLIC, &[b'k'; 32]));
+    let read = |last: &Account, message: &Recorded| {
+        let accounts = [&sharer, &stranger, &sharer, last].into_iter();
+        sm::VERIFICATIONS.set(0);
+        let verdict = message.view(|it| callback::read(&ORDER, accounts, it, NOW));
+        (verdict.map(|it| it.reports_payment()), sm::VERIFICATIONS.get())
+    };
+    let body = event("AEAD_SM4_GCM");
+    let forged = with_header(signed_with_sm2(&body), "wechatpay-nonce", "another");
+    assert_eq!(read(&owner, &forged), (Err(Unverified::Forged), 1));
+    assert_eq!(read(&owner, &signed_with_sm2(&body)), (Ok(true), 1));
+    // Another key under the same ID gets its own verdict.
+    let namesake = listing("03", sm::MERCHANT_CERTIFICATE, sm::API_KEY.as_bytes());
+    assert_eq!(read(&namesake, &signed_with_sm2(&body)), (Err(Unverified::Forged), 2));
+}
+
+#[test]
 fn payments_inside_wechat_or_an_app_are_neither_routed_nor_offered() {
     let (sm2, rsa) = (certified(), adapter(&ORDER));
     for (method, scene, openid, tag, fault) in [
