@@ -298,6 +298,15 @@ impl VerifyingKey {
         }
     }
 
+    /// Whether both are the same key. Two encodings of an RSA key count as different.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Public::Rsa(key), Public::Rsa(other)) => key.as_ref() == other.as_ref(),
+            (Public::Sm2(key), Public::Sm2(other)) => key.is_same(other),
+            _ => false,
+        }
+    }
+
     /// The key in X.509 form, if it is RSA.
     pub(crate) fn rsa_der(&self) -> Option<Vec<u8>> {
         let Public::Rsa(key) = &self.0 else { return None };

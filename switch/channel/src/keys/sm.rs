@@ -55,6 +55,10 @@ impl VerifyingKey {
         Some(Box::new(Self(dsa::VerifyingKey::new(ID, key).ok()?)))
     }
 
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.0.as_affine() == other.0.as_affine()
+    }
+
     pub(super) fn verifies(&self, message: &[u8], der: &[u8]) -> bool {
         #[cfg(test)]
         super::tests::VERIFICATIONS.with(|count| count.set(count.get() + 1));

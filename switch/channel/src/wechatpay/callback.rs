@@ -42,13 +42,19 @@ pub(super) fn read<'a>(
     message: &HttpMessage<'_>,
     now: HostTime,
 ) -> Result<Callback, Unverified> {
+    let serial = message.header("Wechatpay-Serial").ok_or(Unverified::Unsigned)?;
     let mut why = Unverified::UnknownKey;
+    // Thousands of accounts may list one key, and a forgery must not cost a verification for each.
+    let mut last = None;
     for account in accounts {
-        let read = verify(&account.platform, message, now)
-            .and_then(|()| decrypt(product, account, message.body));
-        match read {
+        let Some(named) = account.platform.iter().find(|it| it.id == serial) else { continue };
+        let verdict = match last {
+            Some((key, verdict)) if named.key.is_same(key) => verdict,
+            _ => verify(&account.platform, message, now),
+        };
+        last = Some((&named.key, verdict));
+        match verdict.and_then(|()| decrypt(product, account, message.body)) {
             Ok(callback) => return Ok(callback),
-            Err(Unverified::UnknownKey) => {}
             Err(other) => why = other,
         }
     }
