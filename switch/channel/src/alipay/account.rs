@@ -33,8 +33,8 @@ pub(super) struct AlipayKey {
 }
 
 impl Account {
-    /// Verifies Alipay's signature, always as SHA-256. A message that names no certificate may be
-    /// signed by any of the keys.
+    /// Verifies Alipay's signature with the key's algorithm. A message that names no certificate
+    /// may be signed by any of the keys.
     pub(super) fn verify(
         &self,
         signed: &[u8],
