@@ -46,6 +46,25 @@ fn lost_probes_do_not_delay_the_next_one_and_accounts_take_turns() {
     });
 }
 
+/// Otherwise every site would probe once a second, and keep the provider's quota exhausted.
+#[test]
+fn a_throttled_probe_is_not_repeated_before_the_idle_interval() {
+    run(async {
+        let mock = start_mock().await;
+        let world = World::new(&mock, vec![mock.access.clone()], 1).await;
+        let contact = &world.state.contact;
+        mock.status.store(429, Ordering::Relaxed);
+        contact.set_idle_interval(600_000_000);
+        contact.responded(crate::clock::mono_us());
+        // A request without a response makes a probe due.
+        contact.sent(1);
+        eventually_async("no further probe is due", || {
+            !contact.watch(crate::clock::mono_us() + 60_000_000)
+        })
+        .await;
+    });
+}
+
 #[test]
 fn an_overdue_response_does_not_count_for_leader_placement() {
     run(async {
