@@ -371,6 +371,11 @@ impl LinkThread {
             return false;
         };
         if self.check_served(&response, address).is_err() {
+            // As for any other request, throttling shows that this site reaches the provider.
+            // Probing again at once would use up the quota that payments need.
+            if response.status == 429 {
+                self.settings.state.contact.responded(clock::mono_us());
+            }
             return false;
         }
         let verdict = self.check_probe(&adapter, account, response).await;
