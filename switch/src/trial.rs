@@ -32,6 +32,8 @@ const ORDER_LIFE_MS: u64 = 300_000;
 pub(crate) const ORDER_PREFIX: &str = "try-";
 /// Appended to the error of a query that may only lack a sub-merchant.
 pub(crate) const PARTNER_HINT: &str = "a partner's account is MCHID/SUB_MCHID";
+/// The same at QFPay.
+pub(crate) const AGENT_HINT: &str = "if QFPay has issued an mchid, the account is APP_CODE/MCHID";
 /// The end of a test order's digest. Such an order is in no log. The simulators and the audit
 /// recognise it.
 const DIGEST_SUFFIX: &[u8; 8] = b"try-only";

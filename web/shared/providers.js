@@ -2,8 +2,8 @@
 
 import { IS_CHINESE } from "./language.js";
 
-/** @type {{ kind: string, has_h5: boolean, brand: { name: string[], account_hint: string[], wallet: object | null } }[]} */
+/** @type {{ kind: string, has_h5: boolean, brand: { name: string[], account_hint: string[] } }[]} */
 const table = await (await fetch(new URL("providers.json", import.meta.url))).json();
 
-export const PROVIDERS = table.map(({ kind, has_h5, brand: { name, account_hint, wallet } }) =>
-  ({ kind, has_h5, is_wallet: wallet !== null, name: name[Number(IS_CHINESE)], hint: account_hint[Number(IS_CHINESE)] }));
+export const PROVIDERS = table.map(({ kind, has_h5, brand: { name, account_hint } }) =>
+  ({ kind, has_h5, name: name[Number(IS_CHINESE)], hint: account_hint[Number(IS_CHINESE)] }));

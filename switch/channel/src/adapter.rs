@@ -74,6 +74,9 @@ pub trait Adapter: Any + Send + Sync {
     /// Sets the channel's `max_msg_life_ms`, for adapters that make their charges expire within it.
     fn set_message_life(&mut self, _life_ms: u64) {}
 
+    /// Sets the channel's `wallet`, for adapters whose [`Self::fits`] applies the tag `wallets`.
+    fn set_wallet(&mut self, _wallet: &str) {}
+
     /// The accounts that the adapter has keys for.
     fn accounts(&self) -> Vec<String>;
 

@@ -22,6 +22,7 @@ pub mod keys;
 mod keys_file;
 mod message;
 pub mod percent;
+pub mod qfpay;
 pub mod redact;
 pub mod setup;
 pub mod signing;
@@ -45,8 +46,13 @@ use switch_contract::{ACCOUNT_MAX, SaleCheck};
 
 /// Every provider that is reached over HTTP. The configuration, the console, the checkout and
 /// reconciliation all read this table.
-pub const PROVIDERS: &[&Provider] =
-    &[&wechatpay::PROVIDER, &alipay::PROVIDER, &http::PROVIDER, &unionpay::PROVIDER];
+pub const PROVIDERS: &[&Provider] = &[
+    &wechatpay::PROVIDER,
+    &alipay::PROVIDER,
+    &http::PROVIDER,
+    &unionpay::PROVIDER,
+    &qfpay::PROVIDER,
+];
 
 /// The static description of a provider. Each adapter's folder exports one.
 pub struct Provider {
@@ -159,6 +165,13 @@ impl Product {
     /// Whether it is a product of WeChat Pay's global API, which serves only global accounts.
     pub fn is_global(&self) -> bool {
         [&wechatpay::GLOBAL_BARCODE, &wechatpay::GLOBAL_ORDER].contains(&self)
+    }
+
+    /// Whether payment links and collection codes may use its offers. QFPay's shortest order would
+    /// outlive their tries. The checkout uses every channel with offers whose wallet routing knows,
+    /// so such a product keeps its wallet from routing, and checks it in [`Adapter::fits`].
+    pub fn serves_checkout(&self) -> bool {
+        *self != qfpay::ORDER
     }
 
     /// Returns the product's check of a payment's currency and shop, if it has one.

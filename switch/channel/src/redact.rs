@@ -11,12 +11,13 @@ const PUBLIC_HEADERS: [&str; 4] = ["accept", "cache-control", "content-type", "u
 /// Request fields that only select an operation.
 const PUBLIC_SENT: [&str; 5] = ["bill_type", "method", "product", "product_code", "scene"];
 /// Response fields whose values are shown.
-const PUBLIC_RECEIVED: [&str; 9] = [
+const PUBLIC_RECEIVED: [&str; 10] = [
     "code",
     "err_code",
     "result_code",
     "origRespCode",
     "respCode",
+    "respcd",
     "status",
     "sub_code",
     "trade_state",

@@ -62,8 +62,14 @@ pub fn fields(kind: &str) -> &'static [(&'static str, Field)] {
             ("qr_product_code", Setting),
             ("service_provider", Setting),
         ],
+        "qfpay" => &[("key", Password)],
         _ => &[],
     }
+}
+
+/// Returns the providers whose keys can be stored.
+pub fn kinds() -> Vec<&'static str> {
+    crate::kinds().filter(|kind| !fields(kind).is_empty()).collect()
 }
 
 /// Looks up a field.
@@ -186,7 +192,12 @@ impl Bundle {
     }
 
     fn entry(&self, kind: &str, id: &str) -> Table {
-        let mut entry = table(&[(if kind == "alipay" { "app_id" } else { "mchid" }, id)]);
+        let id_key = match kind {
+            "alipay" => "app_id",
+            "qfpay" => "app_code",
+            _ => "mchid",
+        };
+        let mut entry = table(&[(id_key, id)]);
         let mut appids = Table::new();
         for &(name, field) in fields(kind) {
             let Some(text) = self.get(name) else { continue };
@@ -250,6 +261,7 @@ impl Bundle {
         let has = |name: &&str| self.0.contains_key(*name);
         let (always, together): (&[&str], &[&str]) = match kind {
             "alipay" => (&["key"], &["certificate", "root", "alipay_certificate"]),
+            "qfpay" => (&["key"], &[]),
             _ => (&["certificate", "key", "api_key"], &["public_key", "public_key_id"]),
         };
         let has_any = together.iter().any(has);

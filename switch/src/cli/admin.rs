@@ -106,7 +106,7 @@ enum AdminCommand {
     Account(AccountArgs),
     /// List the accounts that wait for a second operator.
     AccountProposals,
-    /// Store the keys of WeChat Pay and Alipay accounts in the cluster.
+    /// Store the keys of WeChat Pay, Alipay and QFPay accounts in the cluster.
     #[command(subcommand)]
     Keys(keys::KeysCommand),
     /// Manage a merchant's profit-sharing receivers.

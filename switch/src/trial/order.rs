@@ -3,7 +3,7 @@
 
 use super::https::Provider;
 use super::transcript::Transcript;
-use super::{Keys, PARTNER_HINT, Trial, random, text};
+use super::{AGENT_HINT, Keys, PARTNER_HINT, Trial, random, text};
 use crate::channel::{Call, ProviderCall, ProviderReply, unionpay, wechatpay};
 use crate::config::AccessUrl;
 use crate::engine::input::{Operation, OperationId, Phase, StoreProfile};
@@ -126,6 +126,7 @@ impl Order<'_> {
         let hint = match self.trial.account.split('/').nth(1) {
             Some(sub) => format!("check that {signer} is authorised for the sub-merchant {sub}"),
             None if self.trial.channel.kind == "wechatpay" => PARTNER_HINT.to_owned(),
+            None if self.trial.channel.kind == "qfpay" => AGENT_HINT.to_owned(),
             None => "check the account's permissions".to_owned(),
         };
         format!("the provider rejects this account's query; {hint}")

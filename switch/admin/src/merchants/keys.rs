@@ -75,7 +75,8 @@ impl<'a> Account<'a> {
 
     fn at_leader(site: &'a Context, provider: &'a str, account: &str) -> Result<Self, ApiError> {
         if stored::fields(kind_of_set(provider)).is_empty() {
-            return Err(ApiError::bad_request("service: expected wechatpay or alipay"));
+            let kinds = stored::kinds().join(", ");
+            return Err(ApiError::bad_request(format!("service: expected one of {kinds}")));
         }
         accounts::parse(provider, account)?;
         site.control.check_leads(Owner::CLUSTER)?;

@@ -119,8 +119,8 @@ pub(super) fn check(config: &Config, problems: &mut Vec<Problem>) {
         );
         let first = channels.first().and_then(kind);
         let are_alike = first.is_some() && channels.iter().all(|it| kind(it) == first);
-        let message = "expected ascending IDs of channels of one kind: iso8583, http, native, or \
-                       wechatpay with a global product";
+        let message = "expected ascending IDs of channels of one kind: iso8583, http, native, \
+                       qfpay, or wechatpay with a global product";
         require(are_alike && channels.is_sorted_by(|a, b| a < b), "channels", message);
         let is_account = account.as_ref().is_none_or(|it| !it.split('/').any(str::is_empty));
         require(is_account, "account", "expected an account, or its part before a slash");

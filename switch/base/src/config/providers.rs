@@ -3,7 +3,7 @@
 //! Such an entry names a product, whose contract is built into the program, and a keys file. This
 //! module fills in the keys of native channels, so that both kinds share one section type.
 
-use crate::channel::{Product, iso8583, kinds, product, products_of, wechatpay};
+use crate::channel::{Product, iso8583, kinds, product, products_of, qfpay, wechatpay};
 use toml::{Table, Value};
 
 const NATIVE_KEYS: [&str; 12] = [
@@ -33,6 +33,11 @@ pub(super) const WALLET_GRACE_MS: u64 = 10_000;
 
 /// WeChat Pay allows 150 recurring charges a second. A throttled one stays in doubt for 36 hours.
 const RECURRING_PER_SECOND: i64 = 100;
+
+/// Whether a wallet makes the product's payments, directly or behind an aggregator.
+pub(super) fn reaches_wallets(product: &Product) -> bool {
+    product.provider().is_some_and(|it| it.brand.is_some())
+}
 
 pub(super) fn is_wallet(product: &Product) -> bool {
     product.provider().and_then(|it| it.brand.as_ref()).is_some_and(|it| it.wallet.is_some())
@@ -99,18 +104,21 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
     if *product == wechatpay::AGREEMENT {
         entry.entry("charges_per_second").or_insert(RECURRING_PER_SECOND.into());
     }
-    let is_unfenced = is_v2 || *product == wechatpay::GLOBAL_BARCODE;
+    if kind == qfpay::PROVIDER.kind {
+        entry.entry("idle_probe_ms").or_insert(qfpay::IDLE_PROBE_MS.into());
+    }
+    let is_unfenced = is_v2 || [&wechatpay::GLOBAL_BARCODE, &qfpay::BARCODE].contains(&product);
     if is_unfenced { complete_unfenced(entry, product) } else { Ok(()) }
 }
 
-/// Completes a WeChat Pay barcode channel without a fence. It checks `max_msg_life_ms`, which sets
-/// the expiry of API v2 charges: WeChat Pay leaves the minimum expiry unclear.
+/// Completes a barcode channel without a fence. It checks `max_msg_life_ms`, which sets the expiry
+/// of API v2 charges: WeChat Pay leaves the minimum expiry unclear.
 fn complete_unfenced(entry: &mut Table, product: &Product) -> Result<(), String> {
     let ms = |key: &str| entry.get(key).and_then(Value::as_integer);
     let (min, max) = (product.contract.max_msg_life_ms as i64, 900_000);
     let life_ms = ms("max_msg_life_ms").filter(|it| (min..=max).contains(it));
     let life_ms = life_ms.ok_or(format!("max_msg_life_ms: allowed: {min} to {max}"))?;
-    // An ordinary reversal takes twice `max_msg_life_ms` to become final.
+    // A reversal or "not found" takes twice `max_msg_life_ms` to become final.
     let alarm_ms = (2 * life_ms + 60_000).min(ms("manual_after_ms").unwrap_or(i64::MAX));
     entry.entry("in_doubt_alarm_ms").or_insert(alarm_ms.into());
     Ok(())

@@ -506,7 +506,7 @@ impl<'de> Deserialize<'de> for ChannelSection {
         let sets_timeout = entry.contains_key("reply_timeout_ms");
         let mut section = Self::deserialize(toml::Value::Table(entry))
             .map_err(|error| D::Error::custom(error.message()))?;
-        if !sets_timeout && section.product().is_some_and(super::providers::is_wallet) {
+        if !sets_timeout && section.product().is_some_and(super::providers::reaches_wallets) {
             section.reply_grace_ms = super::providers::WALLET_GRACE_MS;
             section.reply_timeout_ms += section.reply_grace_ms;
         }

@@ -1,6 +1,7 @@
 mod cards;
 mod console;
 mod fee_rates;
+mod qfpay;
 mod reference;
 mod risk;
 mod routes;

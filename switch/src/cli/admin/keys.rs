@@ -10,7 +10,8 @@ use crate::channel::text_file::UnsupportedFormat;
 use crate::cli::{Exit, Failure, print};
 use crate::config::AdminView;
 use crate::engine::text::Printable;
-use crate::trial::{BUDGET, PARTNER_HINT, TIMEOUT};
+use crate::trial::{AGENT_HINT, BUDGET, PARTNER_HINT, TIMEOUT};
+use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -23,9 +24,9 @@ const POLL: Duration = Duration::from_millis(100);
 #[derive(Args, Debug)]
 pub(super) struct Account {
     /// The provider.
-    #[arg(value_parser = ["wechatpay", "alipay"])]
+    #[arg(value_parser = PossibleValuesParser::new(stored::kinds()))]
     service: String,
-    /// The mchid or app_id.
+    /// The mchid, app_id or app_code.
     account: String,
 }
 
@@ -147,7 +148,7 @@ fn try_account(client: &Client, keys: AccountKeys) -> Result<String, Failure> {
     let mut result = "the test found no problem; only a payment proves every setting".to_owned();
     for ChannelTrial { channel, checks } in trials {
         let Some(first) = checks.iter().find(|it| it.verdict == "failed") else { continue };
-        if !first.text.ends_with(PARTNER_HINT) {
+        if ![PARTNER_HINT, AGENT_HINT].into_iter().any(|hint| first.text.ends_with(hint)) {
             return Err(failure(format!("fails at {channel}: {}: {}", first.check, first.text)));
         }
         result = untested(&first.text);

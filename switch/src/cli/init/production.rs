@@ -1,5 +1,6 @@
 //! `payswitch init --production`: its options, prompts and printed next steps.
 
+use crate::channel::stored;
 use crate::cli::check::{check_files, require_filled};
 use crate::cli::{Exit, Failure, finish, print};
 use crate::config::http::API_SERVER_NAME;
@@ -26,13 +27,13 @@ pub(super) struct SiteArgs {
     /// IP addresses or names of all sites, in order of site ID.
     #[arg(long, requires = "production", value_name = "HOST,HOST")]
     hosts: Option<String>,
-    /// Providers, in order of preference: wechatpay, alipay, unionpay, iso8583 (cards) or http (your
-    /// own service). KIND:PRODUCT selects one product, such as wechatpay:code-v2 for barcodes
-    /// over API v2. Also enables the HTTP API.
+    /// Providers, in order of preference: wechatpay, alipay, unionpay, qfpay, iso8583 (cards) or
+    /// http (your own service). KIND:PRODUCT selects one product, such as wechatpay:code-v2 for
+    /// barcodes over API v2. Also enables the HTTP API.
     #[arg(long, requires = "production", value_name = "KIND,KIND")]
     provider: Option<Providers>,
     /// Providers at which you have no account, because each merchant brings its own keys:
-    /// wechatpay or alipay. Their keys files get no account to fill in.
+    /// wechatpay, alipay or qfpay. Their keys files get no account to fill in.
     #[arg(
         long,
         requires = "production",
@@ -184,7 +185,8 @@ fn choices(
     }
     if let Some(kind) = args.no_account.iter().find(|it| !providers.stores_keys_of(it)) {
         return Err(usage(format!(
-            "--no-account {kind}: expected wechatpay or alipay, which --provider must name too"
+            "--no-account {kind}: expected one of {}, which --provider must name too",
+            stored::kinds().join(", ")
         )));
     }
     if providers.need_callbacks() {

@@ -154,6 +154,8 @@ fn providers_without_an_account_of_the_platform_have_no_account_to_fill_in() {
     for (providers, no_account, placeholders) in [
         ("wechatpay,wechatpay:global,alipay", "wechatpay,alipay", &[][..]),
         ("wechatpay:code-v2,alipay", "wechatpay", &["app_id", "server_ip"]),
+        ("qfpay", "qfpay", &[]),
+        ("wechatpay,alipay,qfpay", "wechatpay", &["app_id", "app_code"]),
     ] {
         let root = Root::new();
         let steps = init(&root, providers, no_account).unwrap();

@@ -57,6 +57,9 @@ fn load_from(
         product.provider().ok_or_else(|| file.invalid("this product does not use a keys file"))?;
     let mut loaded = (provider.load)(product, &file)?;
     loaded.adapter.set_message_life(channel.max_msg_life_ms);
+    if let Some(wallet) = &channel.wallet {
+        loaded.adapter.set_wallet(wallet);
+    }
     Ok(loaded)
 }
 

@@ -31,7 +31,7 @@ pub struct RestoreImportRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct LostPeriod {
-    /// `wechatpay`, `alipay`, `unionpay`, or `channel N`.
+    /// `wechatpay`, `alipay`, `unionpay`, `qfpay`, or `channel N`.
     pub provider: String,
     /// An account as `GET /v1/restore/plan` names it; empty: all. `MCHID/SUB_MCHID` or `ID/`
     /// covers only that former account, and does not count for `finish`.

@@ -27,11 +27,13 @@ const LABELS = {
     alipay_certificate: t("Alipay's certificate (alipayCertPublicKey_RSA2.crt)"), root: t("Root certificate (alipayRootCert.crt)"),
     seller_id: t("Seller ID (optional)"), qr_product_code: t("QR product"), service_provider: t("Service provider"),
   },
+  qfpay: { key: t("The app code's key") },
 };
 /** The fields that only one mode has: with the wallet's public key, or with its certificates. @type {Record<string, Record<string, string[]>>} */
 const MODES = {
   wechatpay: { key: ["public_key", "public_key_id"], certificates: [] },
   alipay: { key: ["alipay_key"], certificates: ["certificate", "alipay_certificate", "root"] },
+  qfpay: { key: ["key"], certificates: [] },
 };
 
 /** The fields that are not secret. */
@@ -114,6 +116,8 @@ export function key_fields(set, values, stored, required = !stored, default_appi
     <div class="pair">${input("seller_id", { hint: "2088…" })}
       ${choice("qr_product_code", [["", t("The channel's setting")], ["FACE_TO_FACE_PAYMENT", t("Face-to-face payment")], ["QR_CODE_OFFLINE", t("Order QR code")]])}
       ${choice("service_provider", [["", t("No")], ["true", t("Yes")]])}</div>`;
+  // QFPay has one mode, but `has_keys` looks for that field.
+  if (kind === "qfpay") return html`<fieldset class="keys"><input type="hidden" name=${`${set}.mode`} value="key"><div class="masked">${input("key", { required })}</div></fieldset>`;
   /** @type {[string, string][]} */
   const modes = [["key", t("Public key mode")], ["certificates", t("Certificate mode")]];
   return html`<fieldset class="keys">${select(t("Mode"), `${set}.mode`, modes, first_mode)}${kind === "alipay" ? alipay() : wechatpay()}</fieldset>`;

@@ -40,8 +40,8 @@ async function tested(account, keys) {
   const { failures, report, warning } = await trial(account ?? keys);
   if (!failures.length && warning) return ["wait", `${t("The provider has accepted the new keys.")} ${warning}`, report];
   if (!failures.length) return ["good", t("The provider has accepted the new keys, and the test found no problem."), report];
-  // WeChat Pay rejects a partner's query that names no sub-merchant.
-  const is_inconclusive = failures.every(({ check }) => !check || (check === "query" && !account && keys.service === "wechatpay"));
+  // WeChat Pay and QFPay reject a partner's query that names no sub-merchant.
+  const is_inconclusive = failures.every(({ check }) => !check || (check === "query" && !account && ["wechatpay", "qfpay"].includes(keys.service)));
   return is_inconclusive ? ["wait", `${untested} ${t("Test the account on the page of a merchant that uses it.")}`, report]
     : ["bad", t("The new keys are in use, but the account fails its test. Correct it now."), report];
 }

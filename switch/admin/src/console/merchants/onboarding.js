@@ -12,7 +12,7 @@ import { secrets } from "./tokens.js";
 import { account_setup } from "./trial.js";
 import { set_name } from "./words.js";
 
-const WALLETS = PROVIDERS.filter(it => it.is_wallet).map(it => it.kind);
+const WALLETS = PROVIDERS.map(it => it.kind);
 const token_name = (/** @type {string} */ set) => set.replace(/^[^:]*/, "app_auth_token");
 
 /** @param {Query} values @param {string | undefined} offset The cluster's. */

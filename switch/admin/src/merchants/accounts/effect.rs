@@ -2,7 +2,7 @@
 
 use super::{Account, AccountChange, other_holders, owner_of, parse};
 use crate::api::AccountEffect;
-use crate::channel::PROVIDERS;
+use crate::channel::brands;
 use crate::channel::wechatpay::lacks_page_appid;
 use crate::cluster::restore::period_advice;
 use crate::engine::kind_of_set;
@@ -14,8 +14,7 @@ use axum::extract::State;
 
 /// Who uses a set's default account.
 fn without_own(set: &str) -> &'static str {
-    let mut wallets = PROVIDERS.iter().filter(|it| it.brand.iter().any(|it| it.wallet.is_some()));
-    match wallets.any(|it| it.kind == kind_of_set(set)) {
+    match brands().any(|(kind, _)| kind == kind_of_set(set)) {
         true => "all merchants without their own account at any wallet",
         false => "all merchants without their own account",
     }

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PutKeysRequest {
-    /// `wechatpay` or `alipay`.
+    /// `wechatpay`, `alipay` or `qfpay`.
     #[serde(rename = "service")]
     pub provider: String,
-    /// The `mchid` or `app_id`.
+    /// The `mchid`, `app_id` or `app_code`.
     pub account: String,
     /// Settings and the text of files, 20 KiB in all. An omitted field keeps its stored value, and
     /// an empty one is deleted.
@@ -25,10 +25,10 @@ pub struct PutKeysRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct KeysRequest {
-    /// `wechatpay` or `alipay`.
+    /// `wechatpay`, `alipay` or `qfpay`.
     #[serde(rename = "service")]
     pub provider: String,
-    /// The `mchid` or `app_id`.
+    /// The `mchid`, `app_id` or `app_code`.
     pub account: String,
     /// The version to approve or discard.
     #[serde(default)]
