@@ -86,7 +86,7 @@ fn a_payment_at_a_lost_default_replays_and_is_refunded_there_but_fails_over_to_n
 #[test]
 fn the_engine_knows_which_providers_are_wallets() {
     for provider in switch_channel::PROVIDERS {
-        let has_wallet = provider.brand.iter().any(|it| it.wallet.is_some());
+        let has_wallet = provider.brand.is_some();
         assert_eq!(is_wallet(&short(provider.kind)), has_wallet, "{}", provider.kind);
     }
 }
