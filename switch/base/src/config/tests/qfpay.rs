@@ -18,9 +18,16 @@ const BARCODES: u16 = 2;
 const ORDERS: u16 = 3;
 const ALIPAY: u16 = 4;
 const WECHAT: u16 = 5;
+const AT_TILLS: &str = "scenes = ['POS']";
 
-/// `extra` is added to QFPay's `order` channel, or after it.
-fn site(route: &[u16], extra: &str) -> Config {
+/// `route` takes the QR payments of tills. Other QR payments get it without QFPay. `extra` is added
+/// to QFPay's `order` channel, or after it.
+fn file(route: &[u16], extra: &str) -> String {
+    let rule = |method: &str, scenes: &str, ids: &[u16]| match ids {
+        [] => String::new(),
+        _ => format!("[[routes]]\nmethods = ['{method}']\n{scenes}\nchannels = {ids:?}\n"),
+    };
+    let direct = Vec::from_iter(route.iter().copied().filter(|it| *it != ORDERS));
     let entry = |id: u16, kind: &str, product: &str, extra: &str| {
         format!(
             "\n[[channels]]\nnumber = {id}\nname = '{kind}-{product}'\nkind = '{kind}'\n\
@@ -28,14 +35,21 @@ fn site(route: &[u16], extra: &str) -> Config {
         )
     };
     let parts = [
-        valid_file().replace("default_route = [1]", &format!("default_route = {route:?}")),
+        valid_file(),
         entry(BARCODES, "qfpay", "code", ""),
         entry(ORDERS, "qfpay", "order", extra),
         entry(ALIPAY, "alipay", "order", ""),
         entry(WECHAT, "wechatpay", "order", ""),
         "[notices]\nlisten = '127.0.0.1:7480'\npublic = 'https://pay.example'\n".to_owned(),
+        rule("MICROPAY", "", &[BARCODES]),
+        rule("QR_CODE", AT_TILLS, route),
+        rule("QR_CODE", "", &direct),
     ];
-    parse(&parts.concat()).unwrap()
+    parts.concat()
+}
+
+fn site(route: &[u16], extra: &str) -> Config {
+    parse(&file(route, extra)).unwrap()
 }
 
 fn shop(route: &[u16], extra: &str) -> World {
@@ -77,7 +91,7 @@ fn serve(world: &mut World, seconds: u64, respond: impl Fn(&Send) -> (ChannelSta
 
 #[test]
 fn five_open_payments_and_the_probes_of_three_sites_use_under_half_of_the_quota() {
-    let config = site(&[BARCODES, ORDERS], "");
+    let config = site(&[ORDERS], "");
     let own = || config.channels.iter().filter(|it| it.kind == "qfpay");
     let per_minute = |interval_ms: u64| 60_000 / interval_ms + 1;
     // At worst, new payments keep replacing the five, so that each is at its plan's shortest step.
@@ -102,7 +116,8 @@ fn links_and_codes_neither_use_qfpay_nor_lose_a_wallet_to_it() {
             for (wallet, channel) in [("alipay", ALIPAY), ("wechatpay", WECHAT)] {
                 let expected = Vec::from_iter(route.contains(&channel).then_some(channel));
                 for flags in [PayFlags::LINK, PayFlags::CODE] {
-                    assert_eq!(eligible(&world, wallet, flags), expected, "{route:?} {extra}");
+                    let found = eligible(&world, Scene::Web, Some(wallet), flags);
+                    assert_eq!(found, expected, "{route:?} {extra}");
                 }
             }
             for channel in [ALIPAY, WECHAT] {
@@ -110,9 +125,34 @@ fn links_and_codes_neither_use_qfpay_nor_lose_a_wallet_to_it() {
             }
             // QFPay stands by for the merchant's own payments, but not for links.
             assert!(offered(&mut world).is_empty(), "{route:?} {extra}");
-            assert!(eligible(&world, "alipay", PayFlags::LINK).is_empty());
-            assert_eq!(eligible(&world, "-unionpay", PayFlags::NONE), [ORDERS]);
+            assert!(eligible(&world, Scene::Web, Some("alipay"), PayFlags::LINK).is_empty());
+            assert_eq!(eligible(&world, Scene::Pos, Some("-unionpay"), PayFlags::NONE), [ORDERS]);
         }
+    }
+}
+
+#[test]
+fn a_payment_without_the_tag_stays_with_the_first_wallet_of_its_route() {
+    let cases: [(&[u16], &str, Option<&str>, &[u16]); 5] = [
+        (&[WECHAT, ORDERS], "", None, &[WECHAT]),
+        (&[ORDERS, WECHAT], "", None, &[ORDERS]),
+        (&[WECHAT, ORDERS], "", Some("alipayhk"), &[ORDERS]),
+        (&[ORDERS, WECHAT], "", Some("-alipayhk"), &[WECHAT]),
+        (&[ALIPAY, WECHAT, ORDERS], "wallet = 'alipay'", None, &[ALIPAY, ORDERS]),
+    ];
+    for (route, extra, tag, expected) in cases {
+        let found = eligible(&shop(route, extra), Scene::Pos, tag, PayFlags::NONE);
+        assert_eq!(found, expected, "{route:?} {extra} {tag:?}");
+    }
+    assert_eq!(shop(&[ORDERS], "").engine.wallet(ORDERS), Some(short("alipayhk")));
+}
+
+#[test]
+fn no_route_that_links_and_codes_use_may_have_its_orders() {
+    let good = file(&[ORDERS, WECHAT], "");
+    for scenes in ["", "scenes = ['POS', 'WEB']"] {
+        let error = error_with(&good, AT_TILLS, scenes);
+        assert!(error.contains("`scenes` that omit WEB"), "{error}");
     }
 }
 
@@ -130,11 +170,11 @@ fn offered(world: &mut World) -> Vec<String> {
 }
 
 /// The channels that may take a QR payment with this tag `wallets`.
-fn eligible(world: &World, wallets: &str, flags: PayFlags) -> Vec<u16> {
-    let content = content("", &[("wallets", wallets)]);
+fn eligible(world: &World, scene: Scene, wallets: Option<&str>, flags: PayFlags) -> Vec<u16> {
+    let content = content("", wallets.map(|it| ("wallets", it)).as_slice());
     let input = RoutingInput {
         method: Method::QrCode,
-        scene: Scene::Web,
+        scene,
         currency: cny(),
         amount: 100,
         payer: Some(([0; 16], &content[..])),
@@ -166,7 +206,7 @@ fn an_abandoned_order_ends_at_its_deadline_without_an_operator() {
 
 #[test]
 fn a_barcode_that_stays_pending_becomes_manual() {
-    let mut world = shop(&[BARCODES], "");
+    let mut world = shop(&[ORDERS], "");
     let sent = charge(&mut world, Method::Micropay, "281234567890123456");
     world.respond(&sent, Pending);
     serve(&mut world, 600 + 7_200 + 60, |send| {
@@ -180,7 +220,7 @@ fn a_barcode_that_stays_pending_becomes_manual() {
 fn a_refund_that_no_query_proves_becomes_manual() {
     // In the same month its retry is rejected. In a later one, queries are inconclusive.
     for (found, seconds) in [(NotFound, 600), (Unavailable, 7_200 + 60)] {
-        let mut world = shop(&[BARCODES], "");
+        let mut world = shop(&[ORDERS], "");
         let sent = charge(&mut world, Method::Micropay, "281234567890123456");
         world.respond(&sent, Success);
         world.refund("a", "r", 40);
@@ -199,7 +239,7 @@ fn a_refund_that_no_query_proves_becomes_manual() {
 fn its_channels_are_reconciled_from_csv_bills() {
     let bill = "[[bills]]\nname = 'qfpay'\nchannels = [2, 3]\ncurrencies = ['HKD']\n\
                 from = '2027-01-01'\nclearing_days = 1";
-    let config = site(&[BARCODES, ORDERS], bill);
+    let config = site(&[ORDERS], bill);
     assert_eq!(config.billed_channels(), [ALIPAY, WECHAT]);
     assert_eq!(Vec::from_iter(config.bills[0].holders()), ["qfpayHKD"]);
 }
