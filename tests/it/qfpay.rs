@@ -40,7 +40,7 @@ impl World {
             for interval in INTERVALS {
                 channel.set(interval, [500]);
             }
-            deployment.route([method], [channel.get("number")]);
+            deployment.route([method], [channel.get("number")]).set("scenes", ["POS"]);
         }
         deployment.receive_callbacks();
         configure(&deployment);
@@ -83,7 +83,7 @@ impl World {
     }
 
     fn order(&self, path: &str) -> Value {
-        self.pay(path, json!({ "method": "QR_CODE", "scene": "WEB" }))
+        self.pay(path, json!({ "method": "QR_CODE", "scene": "POS" }))
     }
 
     fn refund(&self, path: &str, cents: i64) {
@@ -249,6 +249,15 @@ fn try_passes_and_names_a_wrong_key() {
     let failed = run("order");
     assert_fails(&failed, 1, "credentials");
     assert!(has(&text(&failed), "failed", "key"), "{}", text(&failed));
+}
+
+#[test]
+fn a_channel_cannot_name_another_wallet_than_that_of_its_orders() {
+    let world = World::prepared("", |it| {
+        it.set("channels[2].wallet", "wechatpay");
+    });
+    let printed = text(&world.deployment.configured(1, "check", &[]));
+    assert!(printed.contains(r#"needs wallet = "alipayhk""#), "{printed}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::{Deployment, Process, SITE_STEP, loadgen_path, loopback};
 use loadgen_common::Failure;
 use loadgen_simulators::web::payer::wallet::{self, PaidCharge};
 use loadgen_simulators::web::{Accounts, Kind, console};
-use loadgen_simulators::{acquirer, providers, wechatpay};
+use loadgen_simulators::{acquirer, providers, qfpay, wechatpay};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
@@ -112,7 +112,7 @@ impl Deployment {
     /// Adds the wallets' `entries`, the card channel, routes and callbacks to the sites' files.
     fn configure_channels(&self, all: &[ProviderSetup], entries: &str) -> Result<(), Failure> {
         let wallets = all.iter().take_while(|provider| provider.kind.is_wallet()).count();
-        let (routes, card_id) = (routes(wallets), ChannelIds::at(wallets).order);
+        let (routes, card_id) = (routes(&all[..wallets]), ChannelIds::at(wallets).order);
         let host = all.get(wallets).map(|host| self.addresses(host.kind));
         let callbacks =
             |site: u8| loopback(self.base + u16::from(site - 1) * SITE_STEP + CALLBACKS_PORT);
@@ -183,16 +183,20 @@ fn listen_also(config: &Path, address: SocketAddr) -> Result<(), Failure> {
     })
 }
 
-/// Returns the sites' `[[routes]]` entries for this number of wallets.
-fn routes(wallets: usize) -> String {
+/// Returns the sites' `[[routes]]` entries for these wallets.
+fn routes(all: &[ProviderSetup]) -> String {
+    let wallets = all.len();
     if wallets == 0 {
         return String::new();
     }
     let barcodes: Vec<u16> = (0..wallets).map(|index| ChannelIds::at(index).barcode).collect();
     let orders: Vec<u16> = (0..wallets).map(|index| ChannelIds::at(index).order).collect();
     let any_wallet = if wallets > 1 { "any_wallet = true\n" } else { "" };
+    // QFPay's orders may not have the checkout's scene.
+    let has_qfpay = all.iter().any(|it| *it.kind == qfpay::KIND);
+    let scenes = if has_qfpay { "scenes = [\"POS\", \"APP\"]\n" } else { "" };
     format!(
         "\n[[routes]]\nmethods = [\"MICROPAY\"]\nchannels = {barcodes:?}\n\n\
-         [[routes]]\nmethods = [\"QR_CODE\"]\nchannels = {orders:?}\n{any_wallet}"
+         [[routes]]\nmethods = [\"QR_CODE\"]\nchannels = {orders:?}\n{any_wallet}{scenes}"
     )
 }

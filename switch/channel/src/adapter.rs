@@ -74,8 +74,10 @@ pub trait Adapter: Any + Send + Sync {
     /// Sets the channel's `max_msg_life_ms`, for adapters that make their charges expire within it.
     fn set_message_life(&mut self, _life_ms: u64) {}
 
-    /// Sets the channel's `wallet`, for adapters whose [`Self::fits`] applies the tag `wallets`.
-    fn set_wallet(&mut self, _wallet: &str) {}
+    /// The wallet that its offers are for, if the keys file decides that.
+    fn wallet(&self) -> Option<&'static str> {
+        None
+    }
 
     /// The accounts that the adapter has keys for.
     fn accounts(&self) -> Vec<String>;

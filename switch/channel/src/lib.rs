@@ -168,8 +168,7 @@ impl Product {
     }
 
     /// Whether payment links and collection codes may use its offers. QFPay's shortest order would
-    /// outlive their tries. The checkout uses every channel with offers whose wallet routing knows,
-    /// so such a product keeps its wallet from routing, and checks it in [`Adapter::fits`].
+    /// outlive their tries. They have the scene WEB, so no route for that may name such a product.
     pub fn serves_checkout(&self) -> bool {
         *self != qfpay::ORDER
     }

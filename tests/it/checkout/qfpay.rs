@@ -11,8 +11,9 @@ fn a_link_neither_offers_qfpays_wallet_nor_loses_the_direct_one() {
         let wallet = it.wallet(Provider::QfPay, "");
         wallet.keys().set("pay_type", 800_101);
         it.connect(&wallet, "order").set("wallet", "alipay");
-        it.route(["WALLET"], [2, 3]);
+        it.route(["QR_CODE", "WALLET"], [2, 3]);
         qfpay = Some(wallet);
+        it.set("routes[0].scenes", ["POS"]);
         it.set("routes[0].methods", ["QR_CODE"]).set("routes[0].channels", [4, 2, 3])
     });
     let qfpay = qfpay.unwrap();
@@ -21,10 +22,9 @@ fn a_link_neither_offers_qfpays_wallet_nor_loses_the_direct_one() {
     }
     world.deployment.wait_providers();
 
-    // The route prefers QFPay for an order that lives long enough.
+    // The route prefers QFPay for the orders of tills.
     let caller = Caller::new(&world.deployment);
-    let tags = json!({ "wallets": "alipay" });
-    caller.pay("till", json!({ "method": "QR_CODE", "scene": "WEB", "tags": tags }));
+    caller.pay("till", json!({ "method": "QR_CODE", "scene": "POS" }));
     caller.ends("till", "PAID");
     let orders = || qfpay.ledger().matches("\"order\"").count();
     assert_eq!(orders(), 1);

@@ -587,6 +587,20 @@ impl Validator<'_> {
             if route.merchants.is_empty() {
                 self.real_channels(&key, &route.channels, config);
             }
+            if route.scenes.is_empty() || route.scenes.iter().any(|it| it == Scene::Web.name()) {
+                self.checkout_channels(&key, &route.channels, config);
+            }
+        }
+    }
+
+    /// Rejects the channels whose wallet the checkout would offer, although its tries fail there.
+    fn checkout_channels(&mut self, key: &str, ids: &[u16], config: &Config) {
+        for it in config.channels.iter().filter(|it| ids.contains(&it.id)) {
+            if it.product().is_some_and(|product| !product.serves_checkout()) {
+                let allowed = "this channel only with `scenes` that omit WEB, which links and \
+                               codes use (docs/providers/qfpay.md#routes)";
+                self.reject(key, it.id, allowed);
+            }
         }
     }
 

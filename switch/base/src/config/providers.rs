@@ -107,6 +107,9 @@ pub(super) fn complete(entry: &mut Table) -> Result<(), String> {
     if kind == qfpay::PROVIDER.kind {
         entry.entry("idle_probe_ms").or_insert(qfpay::IDLE_PROBE_MS.into());
     }
+    if *product == qfpay::ORDER {
+        entry.entry("wallet").or_insert(qfpay::DEFAULT_WALLET.into());
+    }
     let is_unfenced = is_v2 || [&wechatpay::GLOBAL_BARCODE, &qfpay::BARCODE].contains(&product);
     if is_unfenced { complete_unfenced(entry, product) } else { Ok(()) }
 }

@@ -102,7 +102,6 @@ pub(super) fn rule(section: &RouteSection) -> RouteRule {
 fn channel_filter(section: &ChannelSection) -> ChannelFilter {
     let product = section.product();
     let wallet = section.wallet.as_deref().or(product.and_then(|product| product.wallet));
-    let wallet = wallet.filter(|_| product.is_none_or(|product| product.serves_checkout()));
     let prefixes = product.map_or(&[][..], |product| product.payer_prefixes);
     let prefixes = || prefixes.iter().map(ToString::to_string).collect();
     let currencies = product.iter().flat_map(|product| product.currencies).copied();

@@ -15,6 +15,7 @@ terminals = ["FILL_IN/FILL_IN"]     # MERCHANT/TERMINAL
 currencies = { EUR = 978, USD = 840 }
 refunds = "request"                 # "advice" only if a repeated advice is booked once
 vault = { access = "https://FILL_IN", cert = "channels/vault.pem", key = "channels/vault.key" }"#;
+const OFF_WEB: &str = "scenes = [\"POS\", \"APP\", \"UNATTENDED\"]\n";
 const GLOBAL_ENTRY: &str = r#"access = ["https://apihk.mch.weixin.qq.com"]"#;
 const GLOBAL_KEYS: &str = r#"# `payswitch try` prints this code (docs/providers/wechatpay-global.md).
 # refund_not_found = ""
@@ -96,18 +97,16 @@ impl Providers {
     pub(super) fn tables(&self, first: u16) -> String {
         let numbered = || (first..).zip(self.0.iter().copied());
         let channels = numbered().map(|(id, product)| channel(id, product));
-        let routes = Method::ALL.iter().filter_map(|method| {
+        let routes = Method::ALL.iter().map(|method| {
             let serving = numbered().filter(|(_, product)| self.serves(product, *method));
-            let (name, ids) = (method.name(), Vec::from_iter(serving.map(|it| it.0)));
-            let route = format!("\n[[routes]]\nmethods = [\"{name}\"]\nchannels = {ids:?}\n");
-            (!ids.is_empty()).then_some(route)
+            let all = Vec::from_iter(serving.clone().map(|it| it.0));
+            let web = Vec::from_iter(serving.filter(|it| it.1.serves_checkout()).map(|it| it.0));
+            let off_web = if all == web { String::new() } else { route(*method, OFF_WEB, &all) };
+            off_web + &route(*method, "", &web)
         });
         let ids = Vec::from_iter(numbered().filter(|it| it.1.is_recurring()).map(|it| it.0));
-        let recurring = (!ids.is_empty()).then(|| {
-            let conditions = "methods = [\"WALLET\"]\nscenes = [\"RECURRING\"]";
-            format!("\n[[routes]]\n{conditions}\nchannels = {ids:?}\n")
-        });
-        channels.chain(recurring).chain(routes).collect()
+        let recurring = route(Method::Wallet, "scenes = [\"RECURRING\"]\n", &ids);
+        channels.chain([recurring]).chain(routes).collect()
     }
 
     /// If two products of a provider take a method, cards and barcodes are charged directly, and
@@ -179,6 +178,15 @@ fn with_v2_keys(template: &str) -> String {
         .replace(r#"# api_v2_key = "apiv2.key""#, r#"api_v2_key = "apiv2.key"  "#)
 }
 
+/// Returns a rule with further lines of conditions, or nothing if it would have no channel.
+fn route(method: Method, conditions: &str, ids: &[u16]) -> String {
+    let name = method.name();
+    match ids {
+        [] => String::new(),
+        _ => format!("\n[[routes]]\nmethods = [\"{name}\"]\n{conditions}channels = {ids:?}\n"),
+    }
+}
+
 fn channel(id: u16, product: &Product) -> String {
     let Product { kind, name, .. } = product;
     let entry = match product.provider() {
@@ -220,6 +228,15 @@ mod tests {
                 (accounts, channels > 0)
             );
         }
+    }
+
+    #[test]
+    fn qfpay_gets_no_orders_from_the_web() {
+        let tables = "alipay,qfpay".parse::<Providers>().unwrap().tables(1);
+        let routes = tables.split("[[routes]]\n");
+        let orders = routes.filter_map(|it| it.strip_prefix("methods = [\"QR_CODE\"]"));
+        let off_web = format!("{OFF_WEB}channels = [2, 4]");
+        assert_eq!(Vec::from_iter(orders.map(str::trim)), [off_web.as_str(), "channels = [2]"]);
     }
 
     #[test]

@@ -64,7 +64,7 @@ pub(super) fn load(product: &'static Product, file: &KeysFile<'_>) -> Result<Loa
             Err(error) => broken.push((app_code, error)),
         }
     }
-    let (callbacks, wallet) = (file.callbacks.to_owned(), wallet.to_owned());
+    let (callbacks, wallet) = (file.callbacks.to_owned(), Some(wallet).filter(|it| !it.is_empty()));
     let adapter = Box::new(QfPay { product, callbacks, pay_type, wallet, keys });
     Ok(Loaded { adapter, broken, other_kind: Vec::new(), certificates: Vec::new(), digests })
 }

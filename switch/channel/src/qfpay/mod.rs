@@ -50,6 +50,9 @@ pub static PROVIDER: Provider = Provider {
 /// The default `idle_probe_ms`. Probes and polls count towards 400 requests a minute.
 pub const IDLE_PROBE_MS: i64 = 30_000;
 
+/// The default `wallet` of an `order` channel. It matches the template's `pay_type`.
+pub const DEFAULT_WALLET: &str = "alipayhk";
+
 /// QFPay's requests never expire. A barcode does, in half this time.
 const MESSAGE_LIFE_MS: u64 = 120_000;
 
@@ -96,16 +99,14 @@ pub static ORDER: Product = Product {
     ..BARCODE
 };
 
-const OTHER_WALLET: &str = "tags: `wallets` excludes the wallet of this QFPay channel";
-
 /// The adapter for one product, with this site's accounts.
 struct QfPay {
     product: &'static Product,
     /// The base URL for callbacks, or empty without `[notices]`.
     callbacks: String,
     pay_type: u32,
-    /// The wallet that an order's payer needs, or empty if the tag `wallets` does not apply.
-    wallet: String,
+    /// The wallet that an order's payer needs. Barcodes have none.
+    wallet: Option<&'static str>,
     /// The keys, by app code.
     keys: BTreeMap<String, Key>,
 }
@@ -130,30 +131,21 @@ impl Adapter for QfPay {
         self.product
     }
 
-    fn set_wallet(&mut self, wallet: &str) {
-        wallet.clone_into(&mut self.wallet);
+    fn wallet(&self) -> Option<&'static str> {
+        self.wallet
     }
 
     fn with_accounts(&self, sources: &[(&str, &dyn Adapter)]) -> Box<dyn Adapter> {
         let keys = gather(sources, |from: &Self, id| from.keys.get(id));
-        let (callbacks, wallet) = (self.callbacks.clone(), self.wallet.clone());
-        Box::new(Self { keys, callbacks, wallet, ..*self })
+        Box::new(Self { keys, callbacks: self.callbacks.clone(), ..*self })
     }
 
     fn accounts(&self) -> Vec<String> {
         self.keys.keys().cloned().collect()
     }
 
-    /// Applies the tag `wallets`, because routing does not know an order's wallet: see
-    /// [`Product::serves_checkout`].
-    fn fits(&self, _: &str, payer: &PayerDetails<'_>) -> Result<(), &'static str> {
-        let tag = payer.encoded_tag("wallets").unwrap_or_default();
-        let names = tag.split(|it| *it == b',').map(<[u8]>::trim_ascii).filter(|it| !it.is_empty());
-        let is_own = |name: &[u8]| name.eq_ignore_ascii_case(self.wallet.as_bytes());
-        let is_excluded = names.clone().filter_map(|it| it.strip_prefix(b"-")).any(is_own);
-        let mut allowed = names.filter(|it| !it.starts_with(b"-")).peekable();
-        let is_allowed = !is_excluded && (allowed.peek().is_none() || allowed.any(is_own));
-        (is_allowed || self.wallet.is_empty()).then_some(()).ok_or(OTHER_WALLET)
+    fn fits(&self, _: &str, _: &PayerDetails<'_>) -> Result<(), &'static str> {
+        Ok(())
     }
 
     fn request(

@@ -430,18 +430,13 @@ fn keys_and_barcodes_are_not_shown() {
 }
 
 #[test]
-fn the_tag_wallets_applies_to_the_wallet_of_an_order() {
-    let fitting = |adapter: &dyn Adapter| {
-        // A channel's link serves copies of the adapter.
-        let adapter = adapter.with_accounts(&[]);
-        ["", "alipay", "wechatpay, AlipayHK", "-alipayhk", "-alipay"]
-            .map(|tag| adapter.fits("A1", &payer(&content("", "", &[("wallets", tag)]))).is_ok())
+fn the_type_of_an_order_names_its_wallet() {
+    let wallet = |product, pay_type| {
+        load(product, &KEYS.replace("801501", pay_type)).unwrap().adapter.wallet()
     };
-    let mut orders = adapter(&ORDER);
-    assert_eq!(fitting(&*orders), [true, false, true, false, true]);
-    orders.set_wallet("alipay");
-    assert_eq!(fitting(&*orders), [true, true, false, true, false]);
-    assert_eq!(fitting(&*adapter(&BARCODE)), [true; 5]);
+    let orders = ["801501", "800101", "800201"].map(|it| wallet(&ORDER, it));
+    assert_eq!(orders, [DEFAULT_WALLET, "alipay", "wechatpay"].map(Some));
+    assert_eq!(wallet(&BARCODE, "801501"), None);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::channel::Product;
 use crate::config::Config;
-use crate::engine::routing::{RouteRule, Routes};
+use crate::engine::routing::RouteRule;
 
 pub(super) fn warnings(config: &Config) -> Vec<String> {
     let agreements =
@@ -12,29 +12,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     let cards = config.channels.iter().filter(|it| it.cards.is_some());
     let cards: Vec<_> = cards.map(|it| (it.id, it.accounts_key())).collect();
     let same_set = same_account_set(&rules, &cards);
-    let offers = config.channels.iter().filter_map(|it| {
-        let product = it.product().filter(|product| product.contract.rules.offers)?;
-        Some((it.id, it.report_name(), product.serves_checkout()))
-    });
-    let mixed = mixed_wallets(&config.routing(), &Vec::from_iter(offers));
-    [shadowed(&rules), without_scene(&rules, &agreements), same_set, mixed].concat()
-}
-
-/// Warns of rules that cannot keep a payment to one wallet. `offers` are the channels with offers,
-/// each with its wallet, and whether routing knows that.
-fn mixed_wallets(routes: &Routes, offers: &[(u16, String, bool)]) -> Vec<String> {
-    let warning = |(name, rule): (String, &RouteRule)| {
-        let routed =
-            || offers.iter().filter(|it| !rule.any_wallet && rule.channels.contains(&it.0));
-        let mut pairs = routed().flat_map(|a| routed().map(move |b| (a, b)));
-        let ((a, ..), (b, ..)) = pairs.find(|(a, b)| !a.2 && a.1 != b.1)?;
-        Some(format!(
-            "{name}: a payment without the tag `wallets` can get the QR code of channel {a} or \
-             {b}, whose wallets differ (docs/providers/qfpay.md#routes)"
-        ))
-    };
-    let rules = routes.rules.iter().enumerate().map(|(at, it)| (format!("routes[{at}]"), it));
-    rules.chain([("default_route".to_owned(), &routes.default_route)]).filter_map(warning).collect()
+    [shadowed(&rules), without_scene(&rules, &agreements), same_set].concat()
 }
 
 /// Warns of rules with two card channels of one account set. They share no terminal, so no merchant
@@ -99,17 +77,6 @@ mod tests {
             [(1, "iso8583"), (2, "iso8583"), (3, "iso8583:b")].map(|(at, it)| (at, it.into()));
         let [warning] = &same_account_set(&rules, &cards)[..] else { panic!() };
         assert!(warning.starts_with("routes[1]") && warning.contains("1 and 2"), "{warning}");
-    }
-
-    #[test]
-    fn a_rule_is_named_if_routing_cannot_tell_its_wallets_apart() {
-        let offers = [(1, "alipay", false), (2, "alipay", true), (3, "wechatpay", true)]
-            .map(|(id, wallet, is_known)| (id, wallet.to_owned(), is_known));
-        let rules = [(vec![1, 2], false), (vec![2, 3], false), (vec![1, 3], true)]
-            .map(|(channels, any_wallet)| RouteRule { channels, any_wallet, ..Default::default() });
-        let warnings = mixed_wallets(&Routes::new(rules.into(), vec![3, 1]), &offers);
-        let [warning] = &warnings[..] else { panic!("{warnings:?}") };
-        assert!(warning.starts_with("default_route: ") && warning.contains("1 or 3"), "{warning}");
     }
 
     #[test]

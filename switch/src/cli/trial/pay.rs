@@ -44,7 +44,7 @@ pub(super) struct PayArgs {
     /// The default is QR_CODE, MICROPAY, WALLET or CARD, by the channel's product.
     #[arg(long, requires = "pay")]
     method: Option<String>,
-    /// The default is POS for MICROPAY, RECURRING for agreements, and otherwise WEB.
+    /// The default is POS for MICROPAY and QFPay, RECURRING for agreements, and otherwise WEB.
     #[arg(long, requires = "pay")]
     scene: Option<String>,
     #[command(flatten)]
@@ -178,6 +178,7 @@ impl<'a> Payment<'a> {
         let scene = match method {
             _ if is_recurring => "RECURRING",
             "MICROPAY" => "POS",
+            _ if self.trial.channel.product().is_some_and(|it| !it.serves_checkout()) => "POS",
             _ => "WEB",
         };
         let payer = match method {

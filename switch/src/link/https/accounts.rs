@@ -57,8 +57,12 @@ fn load_from(
         product.provider().ok_or_else(|| file.invalid("this product does not use a keys file"))?;
     let mut loaded = (provider.load)(product, &file)?;
     loaded.adapter.set_message_life(channel.max_msg_life_ms);
-    if let Some(wallet) = &channel.wallet {
-        loaded.adapter.set_wallet(wallet);
+    // Otherwise payers would get one wallet's QR codes under the name of another.
+    if let Some(own) = loaded.adapter.wallet().filter(|it| channel.wallet.as_deref() != Some(*it)) {
+        let name = &channel.name;
+        return Err(
+            file.invalid(format!("the channel {name} needs wallet = {own:?} for this file"))
+        );
     }
     Ok(loaded)
 }
