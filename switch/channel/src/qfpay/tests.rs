@@ -362,8 +362,32 @@ fn nothing_is_absent_or_repeated_across_the_end_of_a_month() {
 }
 
 #[test]
+fn a_refund_that_waits_for_sales_outlasts_the_night() {
+    // 2027-01-16 00:00:00 in Hong Kong.
+    let midnight_ms = NOW_MS + 480 * MINUTE_MS;
+    let retry = ProviderCall { is_repeat: true, ..call(kind::REFUND) };
+    let waits = |code: &str, now_ms: u64| {
+        let evidence = read(&ORDER, &retry, &row(&retry, code), now_ms).evidence(&retry);
+        matches!(evidence, Evidence::RetryLater { .. })
+    };
+    let times = [0, 10, 40, 70, 80].map(|it| midnight_ms - 40 * MINUTE_MS + it * MINUTE_MS);
+    assert_eq!(times.map(|it| waits("1265", it)), [false, true, true, true, false]);
+    assert!(!waits("1266", midnight_ms));
+}
+
+#[test]
+fn a_refund_that_is_first_sent_in_a_later_month_is_searched_there_too() {
+    let now = HostTime(FEBRUARY_MS + 60 * MINUTE_MS);
+    for (nonce, start) in [([0; 16], "2027-01-01"), ([1; 16], "2027-02-01")] {
+        let query = adapter(&ORDER).request(&call(kind::QUERY_REFUND), now, &nonce).unwrap();
+        let text = describe(&sent(query));
+        assert!(text.ends_with(&format!("start_time={start} 00:00:00")), "{text}");
+    }
+}
+
+#[test]
 fn a_refund_without_the_id_of_its_charge_is_only_queried() {
-    for known in ["", "1201"] {
+    for known in ["", "1201", "10001", "SYSTEM_ERROR", "EXPIRES_WITHIN_5_MINUTES"] {
         let channel_ref = ShortText::new(known.as_bytes()).unwrap();
         let refund = ProviderCall { channel_ref, ..call(kind::REFUND) };
         let Call::QueryFirst(fallback) = request(&ORDER, &refund, NOW_MS) else { panic!() };
