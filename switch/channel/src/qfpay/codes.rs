@@ -4,7 +4,9 @@
 use protocol::code::Reason;
 
 /// The length of a code.
-pub(super) const LEN: usize = 4;
+const LEN: usize = 4;
+/// Declines the refund of a promotion, and every refund around midnight.
+pub(super) const NO_REFUND_NOW: &str = "1265";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {

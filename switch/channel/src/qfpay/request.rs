@@ -1,7 +1,7 @@
 //! Builds and signs requests to QFPay.
 
 use super::keys_file::Key;
-use super::{Account, QfPay, codes, time};
+use super::{Account, QfPay, time};
 use crate::message::short_text;
 use crate::{
     Call, HostTime, HttpRequest, ProviderCall, ProviderReply, Unsent, encode_operation, form,
@@ -14,6 +14,8 @@ use switch_contract::payer::PayerDetails;
 
 /// The maximum length of `goods_name`, in characters.
 const SUBJECT_MAX: usize = 20;
+/// The length of QFPay's shorter IDs.
+const SYSSN_MIN: usize = 24;
 /// The `channel_ref` of a payment that expires before QFPay's shortest order would.
 const TOO_SHORT: &str = "EXPIRES_WITHIN_5_MINUTES";
 
@@ -22,10 +24,11 @@ pub(super) fn transaction_id<'a>(call: &'a ProviderCall<'_>) -> &'a str {
     call.request.refund_no.as_ref().unwrap_or(&call.request.charge_no).as_str()
 }
 
-/// Returns QFPay's ID of the charge. `channel_ref` is not always that: an orphan charge has its
-/// decline code there, and it is empty if two operators decided that the charge was paid.
+/// Returns QFPay's ID of the charge. `channel_ref` is not always that: an orphan charge, or one
+/// that two operators decided was paid, has its last result code there, or nothing.
 pub(super) fn syssn<'a>(call: &'a ProviderCall<'_>) -> Option<&'a str> {
-    Some(call.channel_ref.as_str()).filter(|it| it.len() > codes::LEN)
+    let text = call.channel_ref.as_str();
+    (text.len() >= SYSSN_MIN && text.bytes().all(|it| it.is_ascii_digit())).then_some(text)
 }
 
 /// A request from the engine, with everything needed to build it.
@@ -105,7 +108,7 @@ impl RequestBuilder<'_> {
     }
 
     fn query(&self) -> Result<HttpRequest, Unsent> {
-        let [start, end] = time::search_range(self.call.begun_ms, self.nonce)?;
+        let [start, end] = time::search_range(self.call, self.now, self.nonce)?;
         let fields = [
             ("out_trade_no", transaction_id(self.call)),
             ("start_time", start.as_str()),

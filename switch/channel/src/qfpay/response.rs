@@ -166,6 +166,13 @@ impl SentRequest<'_> {
                 ProviderReply { unprocessed: true, advice, ..self.inconclusive() }
             }
             Meaning::Duplicate => self.rejected_copy(fields),
+            // A rejected retry goes to operators. So would each refund that still waits for sales.
+            _ if self.call.is_repeat
+                && fields.respcd.0 == codes::NO_REFUND_NOW
+                && time::is_night(self.now) =>
+            {
+                ProviderReply { unprocessed: true, ..self.inconclusive() }
+            }
             _ => match self.refund_state(fields)? {
                 reply if reply.status == ChannelStatus::Declined && self.call.is_repeat => {
                     self.rejected_copy(fields)

@@ -34,6 +34,13 @@ pub(super) fn offer_end_ms(call: &ProviderCall<'_>, now: HostTime) -> u64 {
     (call.begun_ms + minutes * MINUTE_MS).min(call.request.time_expire_ms)
 }
 
+/// Whether a request that has just ended may have met the hour in which QFPay declines refunds.
+pub(super) fn is_night(now: HostTime) -> bool {
+    let minute = (now.0 / MINUTE_MS + 8 * 60) % (24 * 60);
+    // That is 23:30 to 00:30 in UTC+8. Two more minutes allow for transit and clocks.
+    !(32..23 * 60 + 28).contains(&minute)
+}
+
 /// Returns the first day of a time's month in UTC+8.
 fn month(unix_ms: u64) -> Option<Date> {
     let at = Timestamp::from_millisecond(unix_ms.try_into().ok()?).ok()?;
@@ -42,8 +49,15 @@ fn month(unix_ms: u64) -> Option<Date> {
 
 /// Returns `start_time` and `end_time` for a query, which may search only one month. A transaction
 /// near a month's end may be filed in either, so the nonce chooses, and later queries try again.
-pub(super) fn search_range(begun_ms: u64, nonce: &[u8; 16]) -> Result<[String; 2], Unsent> {
-    let around = [begun_ms.saturating_sub(MESSAGE_LIFE_MS), begun_ms + MESSAGE_LIFE_MS];
+pub(super) fn search_range(
+    call: &ProviderCall<'_>,
+    now: HostTime,
+    nonce: &[u8; 16],
+) -> Result<[String; 2], Unsent> {
+    // An outage or a hold can delay a refund's first request by any time.
+    let sent_by_ms = if call.request.refund_no.is_some() { now.0 } else { 0 };
+    let last_ms = sent_by_ms.max(call.begun_ms + MESSAGE_LIFE_MS);
+    let around = [call.begun_ms.saturating_sub(MESSAGE_LIFE_MS), last_ms];
     let first = month(around[usize::from(nonce[0] % 2)]);
     let first = first.ok_or(Unsent::Unsupported("a time is out of range"))?;
     Ok([format!("{first} 00:00:00"), format!("{} 23:59:59", first.last_of_month())])
