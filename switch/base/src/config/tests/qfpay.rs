@@ -209,6 +209,8 @@ fn a_barcode_that_stays_pending_becomes_manual() {
     let mut world = shop(&[ORDERS], "");
     let sent = charge(&mut world, Method::Micropay, "281234567890123456");
     world.respond(&sent, Pending);
+    // The deadline takes two ticks, which the driver does not allow at the very end of a step.
+    world.advance(SECOND / 2);
     serve(&mut world, 600 + 7_200 + 60, |send| {
         assert_eq!(send.operation.operation, Operation::Query);
         (Pending, 0)
