@@ -229,7 +229,10 @@ fn stored_keys_sign_and_stay_secret() {
     done(&deployment.admin(&["account", "M000001", "qfpay", &account]));
     wait_until("the site uses the keys", || world.charge("sale")["state"].is_string());
     world.caller.ends("sale", "PAID");
-    deployment.assert_hides(&[&deployment.read("channels/qfpay-1.key")], &[put, site.printed()]);
+    let tried = done(&deployment.run(&format!("try code --account {account}")));
+    assert!(tried.contains("passed     credentials"), "{tried}");
+    let printed = [put, tried, site.printed()];
+    deployment.assert_hides(&[&deployment.read("channels/qfpay-1.key")], &printed);
 }
 
 #[test]
