@@ -33,13 +33,19 @@ impl Wallets {
     ) -> Arc<Self> {
         let wallets = config.channels.iter().zip(links.all()).filter_map(|(channel, link)| {
             let AnyLink::Provider(link) = link else { return None };
-            Layout::of(&channel.kind).map(|_| (channel.clone(), link.http().clone()))
+            let brand = channel.product()?.provider()?.brand.as_ref();
+            brand.map(|_| (channel.clone(), link.http().clone()))
         });
         Arc::new(Self {
             config: config.clone(),
             metrics: Arc::clone(metrics),
             links: wallets.collect(),
         })
+    }
+
+    /// The channels whose providers have bills to download.
+    fn billed(&self) -> impl Iterator<Item = &(ChannelSection, HttpLink)> {
+        self.links.iter().filter(|(it, _)| Layout::of(&it.kind).is_some())
     }
 
     /// Returns the stored accounts of the channel's kind, mainland or global, each with whether its
@@ -142,7 +148,7 @@ impl Providers for Wallets {
 
     fn bill_signers(&self) -> Option<Vec<BillSigner>> {
         let (store, mut all) = (self.metrics.stored_keys.borrow().clone(), Vec::new());
-        for (channel, _) in &self.links {
+        for (channel, _) in self.billed() {
             all.extend(self.signers_at(channel, &store)?);
         }
         // Each account's best channel counts, and a holder's first account downloads its bills.
@@ -152,7 +158,7 @@ impl Providers for Wallets {
     }
 
     fn fetch_bill(&self, request: FetchRequest) -> Result<(), String> {
-        let found = self.links.iter().find(|(it, _)| it.id == request.channel);
+        let found = self.billed().find(|(it, _)| it.id == request.channel);
         let (channel, link) = found.ok_or("channel: not a wallet channel of this site")?;
         fetch::serve(&self.config.data_dir, channel.clone(), link.adapter(), request)
     }
