@@ -597,8 +597,8 @@ impl Validator<'_> {
     fn checkout_channels(&mut self, key: &str, ids: &[u16], config: &Config) {
         for it in config.channels.iter().filter(|it| ids.contains(&it.id)) {
             if it.product().is_some_and(|product| !product.serves_checkout()) {
-                let allowed = "this channel only with `scenes` that omit WEB, which links and \
-                               codes use (docs/providers/qfpay.md#routes)";
+                let allowed = "only in a rule with `scenes` that omit WEB, because links and \
+                               codes cannot use this channel (docs/providers/qfpay.md#routes)";
                 self.reject(key, it.id, allowed);
             }
         }
