@@ -22,7 +22,7 @@ pub const SECRET_APPID: &str = "app_secret_appid";
 /// What a field contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Field {
-    /// An RSA key, certificates, or another file from the provider.
+    /// A private key, certificates, or another file from the provider.
     File,
     /// A symmetric key that a person may have chosen.
     Password,
