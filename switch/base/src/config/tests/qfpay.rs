@@ -133,7 +133,7 @@ fn links_and_codes_neither_use_qfpay_nor_lose_a_wallet_to_it() {
 
 #[test]
 fn a_payment_without_the_tag_stays_with_the_first_wallet_of_its_route() {
-    let cases: [(&[u16], &str, Option<&str>, &[u16]); 5] = [
+    let cases: [(&[u16], _, _, &[u16]); 5] = [
         (&[WECHAT, ORDERS], "", None, &[WECHAT]),
         (&[ORDERS, WECHAT], "", None, &[ORDERS]),
         (&[WECHAT, ORDERS], "", Some("alipayhk"), &[ORDERS]),
