@@ -18,7 +18,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 POLICY = tomllib.loads((ROOT / "deny.toml").read_text("utf-8"))
-VENDOR = ROOT / "web/vendor"
+VENDOR = ROOT / "switch/web/vendor"
 NOTICE_NAME = re.compile(r"(licen[cs]e|copying|copyright|notice)(?!.*\.rs$)", re.IGNORECASE)
 HEADER = """\
 payswitch and loadgen are built with the libraries below. Where a library offers a choice of

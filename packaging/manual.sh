@@ -8,6 +8,8 @@ cd "$(dirname "$0")/../docs"
 # own_service/shouqianba links to bridges/, because released commands use that path.
 find -L . \( -name '.?*' -o -name __pycache__ -o -name ruff.toml -o -name '*.db' \) -prune \
   -o -type f -exec install -Dm644 {} "$to/{}" \;
+install -Dm644 -t "$to/cards" ../switch/cards/*
+sed -i 's|](\.\./\.\./switch/cards/|](../cards/|g' "$to"/*/*.md
 sed -i 's|](\.\./\.\./bridges/|](../own_service/|g' "$to"/*/*.md
 sed -i 's|](\.\./\.\./|](../project/|g' "$to"/*/*.md
 sed -i 's|](\.\./|](project/|g' "$to"/*.md

@@ -14,7 +14,7 @@ const OPERATIONS: [Operation; 3] = [Operation::Charge, Operation::Reverse, Opera
 
 static DIALECTS: LazyLock<[Acquirer; 6]> = LazyLock::new(|| {
     ["ascii", "bcd", "ebcdic", "base24", "iso1993", "postilion"].map(|name| {
-        let profile = fuzz::file(&format!("docs/cards/{name}.toml"));
+        let profile = fuzz::file(&format!("switch/cards/{name}.toml"));
         load(str::from_utf8(&profile).unwrap(), CardRefunds::Request).unwrap()
     })
 });

@@ -40,7 +40,7 @@ fn add_profiles(
     let (mut entries, lines, inline) = (String::new(), tls.join("\n"), tls.join(", "));
     for (at, (name, terminal)) in (1..).zip(profiles) {
         let file = format!("{name}.toml");
-        let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/cards").join(&file);
+        let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../switch/cards").join(&file);
         fs::copy(example, deployment.file(&file)).unwrap();
         entries += &format!(
             "[[channels]]\nnumber = {}\nname = '{name}'\nkind = 'iso8583'\nproduct = 'purchase'\n\

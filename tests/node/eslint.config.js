@@ -25,7 +25,7 @@ module.exports = [
   },
   {
     // WeChat on older phones. iOS 15 rejects a whole script for one lookbehind or static block.
-    files: ["switch/http/src/portal/page/*.js", "web/shared/*.js"],
+    files: ["switch/http/src/portal/page/*.js", "switch/web/shared/*.js"],
     languageOptions: { ecmaVersion: 2022 },
     rules: {
       "no-restricted-syntax": ["error", ...[

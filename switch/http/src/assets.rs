@@ -1,6 +1,6 @@
 //! The embedded files of the console and of the portal, which browsers may cache for ever.
 //!
-//! A page's own files and those of `web/shared` are served from one folder, whose name is a hash of
+//! A page's own files and those of `switch/web/shared` are served from one folder, whose name is a hash of
 //! them all. The shared scripts import `api.js`, `parts.js` and `zh.js`, which each page supplies.
 //!
 //! A server has only its own version. During an upgrade behind a load balancer, it responds to
@@ -35,19 +35,19 @@ use switch_channel::brands;
 pub type File = (&'static str, &'static str);
 
 const SHARED: [File; 13] = [
-    ("address.js", include_str!("../../../web/shared/address.js")),
-    ("base.css", include_str!("../../../web/shared/base.css")),
-    ("browser.js", include_str!("../../../web/shared/browser.js")),
-    ("csv.js", include_str!("../../../web/shared/csv.js")),
-    ("currency.js", include_str!("../../../web/shared/currency.js")),
-    ("dialog.js", include_str!("../../../web/shared/dialog.js")),
-    ("format.js", include_str!("../../../web/shared/format.js")),
-    ("language.js", include_str!("../../../web/shared/language.js")),
-    ("pending.js", include_str!("../../../web/shared/pending.js")),
-    ("providers.js", include_str!("../../../web/shared/providers.js")),
-    ("redraw.js", include_str!("../../../web/shared/redraw.js")),
-    ("widgets.js", include_str!("../../../web/shared/widgets.js")),
-    ("lit-html.js", include_str!("../../../web/vendor/lit-html.js")),
+    ("address.js", include_str!("../../web/shared/address.js")),
+    ("base.css", include_str!("../../web/shared/base.css")),
+    ("browser.js", include_str!("../../web/shared/browser.js")),
+    ("csv.js", include_str!("../../web/shared/csv.js")),
+    ("currency.js", include_str!("../../web/shared/currency.js")),
+    ("dialog.js", include_str!("../../web/shared/dialog.js")),
+    ("format.js", include_str!("../../web/shared/format.js")),
+    ("language.js", include_str!("../../web/shared/language.js")),
+    ("pending.js", include_str!("../../web/shared/pending.js")),
+    ("providers.js", include_str!("../../web/shared/providers.js")),
+    ("redraw.js", include_str!("../../web/shared/redraw.js")),
+    ("widgets.js", include_str!("../../web/shared/widgets.js")),
+    ("lit-html.js", include_str!("../../web/vendor/lit-html.js")),
 ];
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \

@@ -173,7 +173,7 @@ fn search_text_is_parsed(desk: &mut Desk) {
 }
 
 fn typed_amounts_are_parsed(desk: &mut Desk) {
-    for case in include_str!("../../../web/shared/amounts.tsv").lines().skip(1) {
+    for case in include_str!("../../../switch/web/shared/amounts.tsv").lines().skip(1) {
         let [currency, typed, expected, _] = Vec::from_iter(case.split('\t'))[..] else {
             panic!("{case}")
         };

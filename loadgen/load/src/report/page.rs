@@ -18,9 +18,9 @@ const FILES_MAX: usize = 100;
 const FILE_SIZE_MAX: u64 = 256 << 20;
 
 const STYLE: &str =
-    concat!(include_str!("../../../../web/vendor/uplot.css"), include_str!("page/style.css"));
-const UPLOT: &str = include_str!("../../../../web/vendor/uplot.js");
-const LICENSES: &str = include_str!("../../../../web/vendor/LICENSES");
+    concat!(include_str!("../../../../switch/web/vendor/uplot.css"), include_str!("page/style.css"));
+const UPLOT: &str = include_str!("../../../../switch/web/vendor/uplot.js");
+const LICENSES: &str = include_str!("../../../../switch/web/vendor/LICENSES");
 const SCRIPT: &str = concat!(
     include_str!("page/elements.js"),
     include_str!("page/charts.js"),

@@ -15,13 +15,13 @@ use std::path::{Path, PathBuf};
 pub(super) const CA: &str = "channels/acquirer-ca.pem";
 /// The switch's profile for each dialect.
 pub const PROFILES: [(&str, &str); 3] = [
-    ("ascii", include_str!("../../../../docs/cards/ascii.toml")),
-    ("bcd", include_str!("../../../../docs/cards/bcd.toml")),
-    ("ebcdic", include_str!("../../../../docs/cards/ebcdic.toml")),
+    ("ascii", include_str!("../../../../switch/cards/ascii.toml")),
+    ("bcd", include_str!("../../../../switch/cards/bcd.toml")),
+    ("ebcdic", include_str!("../../../../switch/cards/ebcdic.toml")),
 ];
 
 /// The tables that a channel with `authorise_max_h` needs.
-const AUTHORISE: &str = include_str!("../../../../docs/cards/authorise.toml");
+const AUTHORISE: &str = include_str!("../../../../switch/cards/authorise.toml");
 /// The meaning of this host's response codes. It is appended to a profile's last table.
 const CODES: &str = r#"
 # For the simulated host. Remove the second line to test with --host-refund-declined.

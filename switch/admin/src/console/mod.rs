@@ -38,10 +38,10 @@ const FILES: &[File] = files! {
     =>
     ("page.css", include_str!("page.css")),
     ("runbook.md", include_str!("../../../../docs/RUNBOOK.md")),
-    ("uplot.js", include_str!("../../../../web/vendor/uplot.js")),
-    ("uplot.css", include_str!("../../../../web/vendor/uplot.css")),
+    ("uplot.js", include_str!("../../../web/vendor/uplot.js")),
+    ("uplot.css", include_str!("../../../web/vendor/uplot.css")),
 };
-pub(super) const LICENSES: &str = include_str!("../../../../web/vendor/LICENSES");
+pub(super) const LICENSES: &str = include_str!("../../../web/vendor/LICENSES");
 
 pub(super) static ASSETS: LazyLock<Assets> =
     LazyLock::new(|| Assets::new("/assets", include_str!("index.html"), FILES));

@@ -8,7 +8,7 @@ use protocol::code::Method;
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-const CARD_PROFILE: &str = include_str!("../../../../docs/cards/ascii.toml");
+const CARD_PROFILE: &str = include_str!("../../../cards/ascii.toml");
 const CARD_ENTRY: &str = r#"# Have your acquirer confirm these keys and the profile (docs/providers/cards.md).
 access = ["tls://FILL_IN:5000"]
 terminals = ["FILL_IN/FILL_IN"]     # MERCHANT/TERMINAL

@@ -11,8 +11,8 @@ use switch_contract::CardRefunds;
 use switch_contract::{CardRequest, ProviderRequest, Send};
 use switch_contract::{Operation, OperationId, Phase};
 
-pub const ASCII: &str = include_str!("../../../../docs/cards/ascii.toml");
-pub const POSTILION: &str = include_str!("../../../../docs/cards/postilion.toml");
+pub const ASCII: &str = include_str!("../../../cards/ascii.toml");
+pub const POSTILION: &str = include_str!("../../../cards/postilion.toml");
 pub const PAN: &str = "6200000000000005";
 pub const CARD: &str = r#"{"pan": "6200000000000005", "expiry": "3012"}"#;
 /// 2028-12-31 23:59:58 UTC, the 366th day.

@@ -7,7 +7,7 @@ use super::testing::*;
 use super::*;
 use switch_contract::{CardRefunds, Operation};
 
-const BCD: &str = include_str!("../../../../docs/cards/bcd.toml");
-const EBCDIC: &str = include_str!("../../../../docs/cards/ebcdic.toml");
-const BASE24: &str = include_str!("../../../../docs/cards/base24.toml");
-const ISO1993: &str = include_str!("../../../../docs/cards/iso1993.toml");
+const BCD: &str = include_str!("../../../cards/bcd.toml");
+const EBCDIC: &str = include_str!("../../../cards/ebcdic.toml");
+const BASE24: &str = include_str!("../../../cards/base24.toml");
+const ISO1993: &str = include_str!("../../../cards/iso1993.toml");

@@ -1,5 +1,5 @@
-//! Parses amounts as payers type them. `web/shared/format.js` does so for staff, and both are tested
-//! with `web/shared/amounts.tsv`.
+//! Parses amounts as payers type them. `switch/web/shared/format.js` does so for staff, and both are tested
+//! with `switch/web/shared/amounts.tsv`.
 
 use super::rejection::Rejection;
 use protocol::money::Currency;
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn amounts_are_exact_or_rejected_with_their_cause() {
-        for case in include_str!("../../../../web/shared/amounts.tsv").lines().skip(1) {
+        for case in include_str!("../../../web/shared/amounts.tsv").lines().skip(1) {
             let [code, typed, _, expected] = Vec::from_iter(case.split('\t'))[..] else {
                 panic!("{case}")
             };

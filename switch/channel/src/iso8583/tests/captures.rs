@@ -7,7 +7,7 @@ use protocol::channel::{ChannelStatus, kind};
 use std::sync::Arc;
 use switch_contract::{Evidence, Send};
 
-const TABLES: &str = include_str!("../../../../../docs/cards/authorise.toml");
+const TABLES: &str = include_str!("../../../../cards/authorise.toml");
 
 fn of_authorisation(operation: Operation, kind: u8, again: bool) -> Send {
     let mut send = send(operation, 101, again);
@@ -84,7 +84,7 @@ fn every_example_profile_accepts_the_tables_of_its_edition() {
     for profile in [ASCII, BCD, EBCDIC, POSTILION, BASE24] {
         assert_eq!(acquirer(&[profile, TABLES].concat()).mistakes, []);
     }
-    let tables = include_str!("../../../../../docs/cards/authorise1993.toml");
+    let tables = include_str!("../../../../cards/authorise1993.toml");
     let acquirer = acquirer(&[ISO1993, tables].concat());
     assert_eq!(acquirer.mistakes, []);
     for (operation, kind, expected) in [
