@@ -1,4 +1,4 @@
-//! Bounds the allocations of a payment. The log's own test is `storage/tests/alloc.rs`.
+//! Bounds the allocations of a payment. The log's own test is `storage/log/tests/alloc.rs`.
 //!
 //! This is a program of its own, because nothing else may allocate during a measurement.
 #![allow(unsafe_code, reason = "a counting allocator must implement GlobalAlloc")]

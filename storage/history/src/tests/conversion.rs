@@ -119,7 +119,7 @@ fn kill_at_every_point(legacy: &Path) -> u64 {
 #[test]
 fn a_released_store_survives_a_kill_at_every_step() {
     let dir = dir();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released/level-4.tar.gz");
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/level-4.tar.gz");
     let mut tar = Command::new("tar");
     tar.args(["xzf", archive, "--strip-components=3", "data/site-1/history"]);
     assert!(tar.current_dir(dir.path()).status().unwrap().success());
