@@ -53,7 +53,7 @@ run_each() { # FUNCTION NAME...
 
 run_part() { # NAME
   case $1 in
-    alerts) python3 packaging/alert_drill --programs "$programs" ;;
+    alerts) python3 tests/alert_drill --programs "$programs" ;;
     drills-*) share_of_drills "${1#drills-}" ;;
     bad-days) "$programs/loadgen" drill bad-days --waive-timing ;;
     # It measures its own peak, so a slow machine excuses nothing.
@@ -65,7 +65,7 @@ run_part() { # NAME
     flaws) all_seeds sim::tests::flaws ;;
     search) tests/search 1200 --from "${EPOCHSECONDS}000" ;;
     unit-tests) long_unit_tests ;;
-    fuzz) fuzz/run 10 ;;
+    fuzz) tests/fuzz/run 10 ;;
   esac
 }
 

@@ -57,10 +57,10 @@ pub fn unhex(text: &str) -> Vec<u8> {
 
 /// Reads a file of the repository.
 pub fn file(path: &str) -> Vec<u8> {
-    fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).expect(path)
+    fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)).expect(path)
 }
 
-/// The log directories of `tests/released`, which `fuzz/run` unpacks.
+/// The log directories of `tests/released`, which `tests/fuzz/run` unpacks.
 pub fn released_logs() -> impl Iterator<Item = PathBuf> {
     let sites = fs::read_dir(env::temp_dir().join("released")).unwrap();
     sites.map(|site| site.unwrap().path().join("data/site-1/worker-0"))

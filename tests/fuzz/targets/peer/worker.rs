@@ -1,14 +1,14 @@
 //! The workers' own packets, with their lengths and checksums repaired.
 
-#[path = "../../../switch/worker/src/worker/handover/packet.rs"]
+#[path = "../../../../switch/worker/src/worker/handover/packet.rs"]
 mod handover;
-#[path = "../../../switch/worker/src/worker/probes/packet.rs"]
+#[path = "../../../../switch/worker/src/worker/probes/packet.rs"]
 mod probe;
-#[path = "../../../switch/worker/src/worker/watermark/promise.rs"]
+#[path = "../../../../switch/worker/src/worker/watermark/promise.rs"]
 mod promise;
-#[path = "../../../switch/worker/src/worker/reach/packet.rs"]
+#[path = "../../../../switch/worker/src/worker/reach/packet.rs"]
 mod reach;
-#[path = "../../../switch/worker/src/worker/snapshot/packet.rs"]
+#[path = "../../../../switch/worker/src/worker/snapshot/packet.rs"]
 mod snapshot;
 mod lag {
     #[derive(Debug, PartialEq)]

@@ -1,17 +1,17 @@
 //! Packets between sites. Input: an index into [`CHECKS`], and a packet.
 #![no_main]
 
-#[path = "../../switch/src/cluster/forward/envelope.rs"]
+#[path = "../../../switch/src/cluster/forward/envelope.rs"]
 mod envelope;
-#[path = "../../switch/src/cluster/peer/packets.rs"]
+#[path = "../../../switch/src/cluster/peer/packets.rs"]
 mod packets;
 #[path = "peer/worker.rs"]
 mod worker;
-#[path = "../../switch/base/src/metrics"]
+#[path = "../../../switch/base/src/metrics"]
 mod metrics {
     pub mod reach;
 }
-#[path = "../../switch/base/src/queues"]
+#[path = "../../../switch/base/src/queues"]
 mod queues {
     pub mod reach;
 }

@@ -1,11 +1,11 @@
 //! Request bodies of the HTTP API, compared with `serde_json::Value`.
 #![no_main]
 
-#[path = "../../switch/http/src/fields.rs"]
+#[path = "../../../switch/http/src/fields.rs"]
 mod fields;
-#[path = "../../switch/base/src/hex.rs"]
+#[path = "../../../switch/base/src/hex.rs"]
 mod hex;
-#[path = "../../switch/http/src/json.rs"]
+#[path = "../../../switch/http/src/json.rs"]
 mod json;
 
 /// Replaces the HTTP error response.

@@ -2,9 +2,9 @@
 //! data, and the client data.
 #![no_main]
 
-#[path = "../../switch/admin/src/auth/passkey/mod.rs"]
+#[path = "../../../switch/admin/src/auth/passkey/mod.rs"]
 mod passkey;
-#[path = "../../switch/base/src/config"]
+#[path = "../../../switch/base/src/config"]
 mod config {
     mod origin;
     pub use origin::origin_host;

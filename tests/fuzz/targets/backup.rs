@@ -3,17 +3,17 @@
 //! get valid checksums.
 #![no_main]
 
-#[path = "../../switch/base/src/hex.rs"]
+#[path = "../../../switch/base/src/hex.rs"]
 mod hex;
-#[path = "../../switch/worker/src/backup/index.rs"]
+#[path = "../../../switch/worker/src/backup/index.rs"]
 mod index;
-#[path = "../../switch/worker/src/backup/manifest.rs"]
+#[path = "../../../switch/worker/src/backup/manifest.rs"]
 mod manifest;
 #[path = "backup/parent.rs"]
 mod parent;
-#[path = "../../switch/worker/src/backup/repository.rs"]
+#[path = "../../../switch/worker/src/backup/repository.rs"]
 mod repository;
-#[path = "../../switch/worker/src/backup/tail.rs"]
+#[path = "../../../switch/worker/src/backup/tail.rs"]
 mod tail;
 
 use fuzz::{round_trip, written};
