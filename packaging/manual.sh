@@ -5,12 +5,16 @@
 set -euo pipefail
 to=$(realpath -m "$1")
 cd "$(dirname "$0")/../docs"
-# own_service/shouqianba links to bridges/, because released commands use that path.
-find -L . \( -name '.?*' -o -name __pycache__ -o -name ruff.toml -o -name '*.db' \) -prune \
-  -o -type f -exec install -Dm644 {} "$to/{}" \;
-install -Dm644 -t "$to/cards" ../switch/cards/*
-sed -i 's|](\.\./\.\./switch/cards/|](../cards/|g' "$to"/*/*.md
-sed -i 's|](\.\./\.\./bridges/|](../own_service/|g' "$to"/*/*.md
+copy() { # FOLDER DESTINATION
+  (cd "$1" && find . \( -name '.?*' -o -name __pycache__ -o -name ruff.toml -o -name '*.db' \) -prune \
+    -o -type f -exec install -Dm644 {} "$2/{}" \;)
+}
+copy . "$to"
+copy ../switch/cards "$to/cards"
+for name in biller bills feed own_service shop; do copy "../examples/$name" "$to/$name"; done
+copy ../examples/shouqianba "$to/own_service/shouqianba"
+sed -i -E -e 's|]\(\.\./\.\./examples/shouqianba|](../own_service/shouqianba|g' \
+  -e 's#]\(\.\./\.\./(examples/|switch/(cards/))#](../\2#g' "$to"/*/*.md
 sed -i 's|](\.\./\.\./|](../project/|g' "$to"/*/*.md
 sed -i 's|](\.\./|](project/|g' "$to"/*.md
 install -Dm644 -t "$to/project" ../{README,README.zh-CN,CONTRIBUTING,CHANGELOG,SECURITY}.md ../LICENSE

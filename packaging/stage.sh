@@ -12,7 +12,7 @@ stage_program() { # PROGRAM ROOT
 stage_bridge() { # FILE
   python3 - "$1" <<'END'
 import sys, zipapp
-zipapp.create_archive("bridges/shouqianba", sys.argv[1], "/usr/bin/env python3",
+zipapp.create_archive("examples/shouqianba", sys.argv[1], "/usr/bin/env python3",
                       filter=lambda path: path.suffix == ".py" and path.stem != "simulator")
 END
   chmod 755 "$1"

@@ -15,7 +15,7 @@ from pathlib import Path
 from common import HOST, Failure, Json, json_of, now_ms, request, until
 
 ROOT = Path(__file__).resolve().parents[2]
-SERVICE = ROOT / "docs/own_service/service.py"
+SERVICE = ROOT / "examples/own_service/service.py"
 SITES = (1, 2, 3)
 GATEWAY, ADMIN, CALLBACKS, CHECKOUT, HTTP, OWN, WECHAT = 0, 2, 4, 5, 6, 91, 92
 

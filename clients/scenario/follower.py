@@ -1,4 +1,4 @@
-"""docs/feed/feed.py, while sites, its command and the feed itself fail."""
+"""examples/feed/feed.py, while sites, its command and the feed itself fail."""
 
 import json
 import sys
@@ -9,7 +9,7 @@ from cluster import ROOT, SITES, Cluster
 from common import Failure, now_ms, until
 from driver import Order
 
-SMALL_PAGES = f"""import sys; sys.path.insert(0, {str(ROOT / "docs/feed")!r})
+SMALL_PAGES = f"""import sys; sys.path.insert(0, {str(ROOT / "examples/feed")!r})
 import feed; feed.PAGE_SIZE = 7; feed.main()"""
 
 

@@ -47,7 +47,7 @@ struct Biller {
 impl Biller {
     fn output(&self, line: &str) -> Output {
         let mut command = Command::new(python());
-        command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/biller/biller.py"));
+        command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/biller/biller.py"));
         command.env("PAYSWITCH_URL", &self.url).env("PAYSWITCH_TOKEN", &self.token);
         command.args(["--database", &self.database]).args(line.split(' ')).output().unwrap()
     }

@@ -6,7 +6,7 @@ use std::process::Command;
 use crate::documents::{blocks, page};
 use tests::{done, python};
 
-const SHOP: &str = "docs/shop/shop.py";
+const SHOP: &str = "examples/shop/shop.py";
 
 #[test]
 fn the_tutorial_quotes_the_shop_exactly() {

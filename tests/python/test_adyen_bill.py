@@ -1,11 +1,11 @@
-"""Runs docs/bills/adyen.py on made-up rows in the layout that Adyen documents."""
+"""Runs examples/bills/adyen.py on made-up rows in the layout that Adyen documents."""
 
 import subprocess
 import sys
 import unittest
 from pathlib import Path
 
-CONVERTER = Path(__file__).resolve().parents[2] / "docs/bills/adyen.py"
+CONVERTER = Path(__file__).resolve().parents[2] / "examples/bills/adyen.py"
 REPORT = """\
 Company Account,Merchant Account,Psp Reference,Merchant Reference,Payment Method,Creation Date,\
 TimeZone,Type,Modification Reference,Gross Currency,Gross Debit (GC),Gross Credit (GC),\

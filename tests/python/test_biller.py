@@ -1,4 +1,4 @@
-"""Tests docs/biller/biller.py against a fake payswitch that checks every new attempt.
+"""Tests examples/biller/biller.py against a fake payswitch that checks every new attempt.
 
 Around each request, the biller may crash, or pause while a second copy runs for days. A request may
 be lost, arrive late or lose its response. Each seed is one such history.
@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, override
 from unittest.mock import patch
 
-sys.path.insert(0, str(Path(__file__).parents[2] / "docs/biller"))
+sys.path.insert(0, str(Path(__file__).parents[2] / "examples/biller"))
 
 from biller import BEIJING, Api, Biller, JoinError, Member, Members
 

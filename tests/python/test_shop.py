@@ -16,7 +16,7 @@ from urllib.error import HTTPError
 from standardwebhooks import Webhook
 
 SECRET = "whsec_" + "A" * 32
-SHOP = Path(__file__).parents[2] / "docs/shop/shop.py"
+SHOP = Path(__file__).parents[2] / "examples/shop/shop.py"
 
 
 class Events(unittest.TestCase):

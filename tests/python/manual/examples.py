@@ -33,7 +33,7 @@ class Examples:
         }
         sandbox.receiver.respond = self.receive
         # The example programs are started as from the repository's root.
-        for name in ("docs", ".venv"):
+        for name in ("examples", ".venv"):
             (sandbox.folder / name).symlink_to(ROOT / name)
 
     def use_own_site(self, pay_example: str) -> None:
@@ -59,7 +59,7 @@ class Examples:
         match block.language:
             case "sh" if text.startswith("cargo build && target/debug/loadgen"):
                 self.is_running(text.split("target/debug/")[1])
-            case "sh" if "docs/shop/shop.py" in text:
+            case "sh" if "examples/shop/shop.py" in text:
                 self.run_shop(text)
             case "sh":
                 self.commands(text)
@@ -73,7 +73,7 @@ class Examples:
                 self.webhook(text)
             case "python" if "\ndef sign(" in text:
                 self.signature(text)
-            case "python" if self.shop_ran and is_excerpt(block, ROOT / "docs/shop/shop.py"):
+            case "python" if self.shop_ran and is_excerpt(block, ROOT / "examples/shop/shop.py"):
                 pass
             case _:
                 raise AssertionError("this test cannot run the example")

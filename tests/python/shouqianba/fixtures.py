@@ -8,7 +8,7 @@ import unittest
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
-SOURCE = ROOT / "bridges/shouqianba"
+SOURCE = ROOT / "examples/shouqianba"
 sys.path.insert(0, str(SOURCE))
 simulator = importlib.import_module("simulator")
 config, refunds, server, store, terminal, upay = (

@@ -1,4 +1,4 @@
-"""Runs the bridge: python3 bridges/shouqianba CONFIG."""
+"""Runs the bridge: python3 examples/shouqianba CONFIG."""
 
 import sys
 
