@@ -19,7 +19,8 @@ pub struct Example {
 impl Example {
     /// Starts the example on a free port, with each `(from, to)` replaced in its source.
     pub fn start(changes: &[(&str, &str)]) -> Self {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/own_service/service.py");
+        let source =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/own_service/service.py");
         let mut source = std::fs::read_to_string(source).unwrap();
         for (from, to) in changes {
             assert_eq!(source.matches(from).count(), 1, "{from}");

@@ -91,7 +91,7 @@ class Manual(Processes):
         query = re.search(r"curl -X PUT (.*)\\", script)[1]
         script += f"until curl -s {query} | grep 'state.:.PAID'; do sleep 1; done\n"
         script += "payswitch try sqb-alipay --account tea"
-        self.assertIn('"state":"PAID"', self.shell(f"cd '{ROOT}/docs'\n{script}"))
+        self.assertIn('"state":"PAID"', self.shell(f"cd '{ROOT}'\n{script}"))
 
 
 class Bridge(Processes):

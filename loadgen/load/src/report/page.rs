@@ -17,8 +17,10 @@ const FILES_MAX: usize = 100;
 /// The maximum size of a result file in bytes.
 const FILE_SIZE_MAX: u64 = 256 << 20;
 
-const STYLE: &str =
-    concat!(include_str!("../../../../switch/web/vendor/uplot.css"), include_str!("page/style.css"));
+const STYLE: &str = concat!(
+    include_str!("../../../../switch/web/vendor/uplot.css"),
+    include_str!("page/style.css")
+);
 const UPLOT: &str = include_str!("../../../../switch/web/vendor/uplot.js");
 const LICENSES: &str = include_str!("../../../../switch/web/vendor/LICENSES");
 const SCRIPT: &str = concat!(
