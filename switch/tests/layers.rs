@@ -26,7 +26,7 @@ fn sources(dir: &Path, found: &mut Vec<PathBuf>) {
         let path = entry.unwrap().path();
         // Tests and the cluster simulation may use any module.
         let is_test =
-            ["tests", "tests.rs", "sim", "testing.rs"].iter().any(|it| path.ends_with(it));
+            ["tests", "sim", "testing"].iter().any(|it| path.with_extension("").ends_with(it));
         if is_test {
             continue;
         }

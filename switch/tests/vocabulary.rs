@@ -50,8 +50,8 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     // A URL's authority, hyper's services, and TCP's refused connections.
     ("loadgen/drills/src/sandbox/webhook.rs", "authority service"),
     ("loadgen/load/src/http/server.rs", "authority"),
-    ("loadgen/simulators/src/phone/mod.rs", "service"),
-    ("loadgen/simulators/src/web/server/", "Refuses service"),
+    ("loadgen/simulators/src/phone.rs", "service"),
+    ("loadgen/simulators/src/web/server", "Refuses service"),
     ("switch/admin/src/auth/login/hosts.rs", "Authority authority"),
     ("switch/base/src/config/webhooks.rs", "authority"),
     ("switch/base/src/egress.rs", "Refused"),

@@ -2,8 +2,10 @@
 //! data, and the client data.
 #![no_main]
 
-#[path = "../../../switch/admin/src/auth/passkey/mod.rs"]
-mod passkey;
+#[path = "../../../switch/admin/src/auth"]
+mod auth {
+    pub mod passkey;
+}
 #[path = "../../../switch/base/src/config"]
 mod config {
     mod origin;
@@ -17,6 +19,7 @@ mod config {
     }
 }
 
+use auth::passkey;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair};
 use data_encoding::BASE64URL_NOPAD;

@@ -1,5 +1,5 @@
 //! Format levels: which records a shard's log may hold, and the rules for applying them. Comments
-//! name records by their letter (`record/mod.rs`).
+//! name records by their letter (`record.rs`).
 //!
 //! A level is a number in the replicated state. A `V` record raises it. Every replica applies the
 //! records after it by the rules of that level, whichever program version reads the log. So sites

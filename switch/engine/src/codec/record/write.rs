@@ -1,4 +1,4 @@
-//! Encodes records into a log block (one Raft entry). `mod.rs` describes the layout.
+//! Encodes records into a log block (one Raft entry). `record.rs` describes the layout.
 
 use super::{Begin, FollowUpStart, HEADER_LEN, Record, STAMP_LEN, kind};
 use crate::ChannelName;

@@ -18,9 +18,9 @@ pub struct Run {
 }
 
 pub fn runs() -> impl Iterator<Item = Run> {
-    let mut rest = &include_bytes!("logs.bin")[..];
+    let mut rest = &include_bytes!("frozen/logs.bin")[..];
     let mut take = move |count| rest.split_off(..count).expect("the files match");
-    include_str!("runs.txt").lines().map(move |line| {
+    include_str!("frozen/runs.txt").lines().map(move |line| {
         let [level, first, second, business, blocks, hash] = Vec::from_iter(line.split(' '))[..]
         else {
             panic!("{line}")

@@ -50,7 +50,7 @@ pub static PROVIDER: Provider = Provider {
     products: &[&BARCODE, &ORDER],
     setup: Setup {
         entry: r#"access = ["https://gateway.95516.com"]"#,
-        keys_file: include_str!("keys_template.toml"),
+        keys_file: include_str!("unionpay/keys_template.toml"),
     },
     is_account: is_mer_id,
     is_same_account: |named, account| named == account,

@@ -32,7 +32,7 @@ pub static PROVIDER: Provider = Provider {
     products: &[&CHARGE, &IRREVERSIBLE_CHARGE, &ORDER, &IRREVERSIBLE_ORDER],
     setup: Setup {
         entry: r#"access = ["https://FILL_IN"]"#,
-        keys_file: include_str!("keys_template.toml"),
+        keys_file: include_str!("http/keys_template.toml"),
     },
     is_account: keys_file::is_id,
     is_same_account: |named, account| named == account,

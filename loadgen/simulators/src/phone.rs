@@ -167,7 +167,9 @@ impl App {
         let query = head.uri.query().unwrap_or_default();
         match head.uri.path() {
             "/" | "/phone/scan" => self.scan(Form::parse(query.as_bytes())?.get("text")),
-            SCRIPT => Some(content("text/javascript; charset=utf-8", include_str!("wallet.js"))),
+            SCRIPT => {
+                Some(content("text/javascript; charset=utf-8", include_str!("phone/wallet.js")))
+            }
             "/phone/tap" => {
                 let tapped = self.tap(serde_json::from_slice(&body).ok()?).await;
                 Some(tapped.unwrap_or_else(|why| error(StatusCode::CONFLICT, why)))
@@ -210,7 +212,7 @@ impl App {
     }
 
     fn page(&self) -> Response<Bytes> {
-        let page = include_str!("page.html").replace("{name}", self.name);
+        let page = include_str!("phone/page.html").replace("{name}", self.name);
         content("text/html; charset=utf-8", page.replace("{title}", self.title))
     }
 

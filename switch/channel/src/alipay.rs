@@ -61,7 +61,7 @@ pub static PROVIDER: Provider = Provider {
     products: &[&BARCODE, &ORDER, &AGREEMENT],
     setup: Setup {
         entry: r#"access = ["https://openapi.alipay.com"]"#,
-        keys_file: include_str!("keys_template.toml"),
+        keys_file: include_str!("alipay/keys_template.toml"),
     },
     is_account: |text| is_app_id(text) || sellers::seller_of(text).is_some(),
     is_same_account: sellers::is_same_account,

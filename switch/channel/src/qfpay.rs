@@ -39,7 +39,7 @@ pub static PROVIDER: Provider = Provider {
     products: &[&BARCODE, &ORDER],
     setup: Setup {
         entry: r#"access = ["https://openapi-hk.qfapi.com"]"#,
-        keys_file: include_str!("keys_template.toml"),
+        keys_file: include_str!("qfpay/keys_template.toml"),
     },
     is_account: |text| text.splitn(2, '/').all(keys_file::is_id),
     is_same_account: |named, account| named == account,

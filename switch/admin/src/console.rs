@@ -21,7 +21,7 @@ macro_rules! files {
     ($($folder:ident: $($name:ident)+;)+ => $($other:expr,)+) => {
         &[$($((
             concat!(stringify!($name), ".js"),
-            include_str!(concat!(stringify!($folder), "/", stringify!($name), ".js")),
+            include_str!(concat!("console/", stringify!($folder), "/", stringify!($name), ".js")),
         ),)+)+ $($other,)+]
     };
 }
@@ -36,15 +36,15 @@ const FILES: &[File] = files! {
     finance: bill bills books month reconcile statement sums totals upload;
     cluster: charts live overview routes runbook sites verdict;
     =>
-    ("page.css", include_str!("page.css")),
-    ("runbook.md", include_str!("../../../../docs/RUNBOOK.md")),
-    ("uplot.js", include_str!("../../../web/vendor/uplot.js")),
-    ("uplot.css", include_str!("../../../web/vendor/uplot.css")),
+    ("page.css", include_str!("console/page.css")),
+    ("runbook.md", include_str!("../../../docs/RUNBOOK.md")),
+    ("uplot.js", include_str!("../../web/vendor/uplot.js")),
+    ("uplot.css", include_str!("../../web/vendor/uplot.css")),
 };
-pub(super) const LICENSES: &str = include_str!("../../../web/vendor/LICENSES");
+pub(super) const LICENSES: &str = include_str!("../../web/vendor/LICENSES");
 
 pub(super) static ASSETS: LazyLock<Assets> =
-    LazyLock::new(|| Assets::new("/assets", include_str!("index.html"), FILES));
+    LazyLock::new(|| Assets::new("/assets", include_str!("console/index.html"), FILES));
 
 /// The response to `GET /` for clients that do not accept HTML.
 const PATHS: &str = "/ready\n/status\n/metrics\n/v1/live\n";

@@ -84,7 +84,7 @@ pub static PROVIDER: Provider = Provider {
     ],
     setup: Setup {
         entry: r#"access = ["https://api.mch.weixin.qq.com", "https://api2.mch.weixin.qq.com"]"#,
-        keys_file: include_str!("keys_template.toml"),
+        keys_file: include_str!("wechatpay/keys_template.toml"),
     },
     is_account: |account| Merchant::parse(account).is_some(),
     // The third part of an account names an application, which callbacks omit.
