@@ -32,7 +32,7 @@ from typing import Any
 
 from browser import first_screen
 from deployment import RELEASE, Cell, Setup
-from http_api import NGINX, delivered
+from receiver import NGINX, delivered
 
 TODAY = datetime.now(timezone(timedelta(hours=8))).date()
 # Its bill is due, and its last refund has ended.
@@ -244,7 +244,7 @@ class Bench:
             site = self.site()
             port = site.base + 92
             if state == "live":
-                (site.folder / "nginx.conf").write_text(NGINX % (port, ""))
+                (site.folder / "nginx.conf").write_text(NGINX % port)
                 command = [self.args.nginx, "-p", site.folder, "-c", "nginx.conf", "-e", "stderr"]
                 self.stack.callback(self.stack.enter_context(subprocess.Popen(command)).kill)
             site.restart(

@@ -48,8 +48,6 @@ class Setup:
     sites: int = 1
     service: str | None = None
     port_base: int = PORT_BASE
-    # Further lines for [http], which only a single site has.
-    http: str = ""
 
 
 def thread_times(processes: Iterable[subprocess.Popen[bytes]]) -> Times:
@@ -106,19 +104,17 @@ def fetch(request: urllib.request.Request, *handlers: urllib.request.BaseHandler
 class Cell:
     """A running cluster with its simulated services. It ends with `stack`."""
 
-    def __init__(self, setup: Setup, stack: contextlib.ExitStack, number: int = 0) -> None:
+    def __init__(self, setup: Setup, stack: contextlib.ExitStack) -> None:
         self.setup, self.stack = setup, stack
-        self.base = setup.port_base + 100 * number
+        self.base = setup.port_base
         self.numbers = range(1, setup.sites + 1)
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-")))
         self.run(
-            f"payswitch init --dir . --merchants 200 --sites {setup.sites} --cell {number} "
+            f"payswitch init --dir . --merchants 200 --sites {setup.sites} "
             f"--port-base {self.base}"
         )
         for config in self.folder.glob("site-*.toml"):
             config.write_text(config.read_text().replace("[worker]\n", AS_PACKAGED))
-        config = self.folder / "site-1.toml"
-        config.write_text(config.read_text().replace("\n[http]\n", f"\n[http]\n{setup.http}\n"))
         self.simulator = self.start("loadgen channel --config channel.toml")
         account = self.add_service(setup.service) if setup.service else None
         self.sites = [self.start(f"payswitch serve --config site-{n}.toml") for n in self.numbers]

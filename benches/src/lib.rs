@@ -1,1 +1,1 @@
-//! Measurements of the payswitch parts: the criterion benches in `benches/`.
+//! Holds the example `bill_input`. The benchmarks themselves are the scripts in this folder.
