@@ -39,9 +39,9 @@ use std::io::{BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// payswitch: the payment switch core.
+/// The payment switch. To try it with simulated providers, run `loadgen sandbox`.
 #[derive(Parser, Debug)]
-#[command(name = "payswitch", version, about, propagate_version = true)]
+#[command(name = "payswitch", version, propagate_version = true)]
 pub struct Cli {
     /// The site's configuration file. Default: $PAYSWITCH_CONFIG, or /etc/payswitch/site.toml.
     #[arg(long, global = true, value_name = "FILE")]
@@ -107,6 +107,7 @@ enum Command {
     #[command(subcommand)]
     History(history::HistoryCommand),
     /// Write manual pages and shell completions below DIR/usr/share.
+    #[command(hide = true)]
     Pages {
         /// The directory.
         dir: PathBuf,

@@ -1,8 +1,11 @@
-//! Generates manual pages and shell completions from a clap command. Both programs write their own,
-//! so that packaging needs only the binaries.
+//! Generates grouped help, manual pages and shell completions from a clap command. Both programs
+//! write their own pages, so that packaging needs only the binaries.
+
+mod groups;
 
 use clap::Command;
 use clap_complete::Shell;
+pub use groups::{Groups, assert_all_grouped, grouped};
 use std::fs::create_dir_all;
 use std::io;
 use std::path::Path;

@@ -1,11 +1,20 @@
-//! Helps to find an admin command: groups in its help, and a tip when `admin` was left out.
+//! Helps to find a command: groups in the help, and a tip when `admin` was left out.
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{ArgMatches, Command, Error};
+use pages::{Groups, grouped};
 use std::ffi::OsString;
 
+/// The headings of `payswitch --help`, with their commands.
+const GROUPS: &Groups = &[
+    ("Get started", &["init", "serve", "admin"]),
+    ("Deploy", &["check", "try", "http", "certificate", "ca", "format"]),
+    ("Finance", &["books", "reconcile", "statement", "receipt"]),
+    ("Back up and recover", &["backup", "restore", "recover", "history", "log"]),
+];
+
 /// The headings of `payswitch admin --help`, with their commands.
-const GROUPS: [(&str, &[&str]); 6] = [
+const ADMIN_GROUPS: &Groups = &[
     ("Common commands", &["status", "console", "explain", "refund"]),
     ("Payments", &["in-doubt", "decide", "payment", "agreement", "returned", "events"]),
     (
@@ -19,7 +28,8 @@ const GROUPS: [(&str, &[&str]); 6] = [
 
 /// Parses a command line, whose first argument is the program.
 pub(super) fn parse(program: Command, args: &[OsString]) -> Result<ArgMatches, Error> {
-    let mut program = program.mut_subcommand("admin", grouped);
+    let mut program =
+        grouped(program, GROUPS).mut_subcommand("admin", |admin| grouped(admin, ADMIN_GROUPS));
     program.try_get_matches_from_mut(args).map_err(|mut error| {
         if let Some(name) = meant_for_admin(&mut program, args, &error) {
             let tip = format!("did you mean 'payswitch admin {name}'?");
@@ -28,22 +38,6 @@ pub(super) fn parse(program: Command, args: &[OsString]) -> Result<ArgMatches, E
         }
         error
     })
-}
-
-/// clap has a single heading for subcommands, so each group is rendered as a command of its own.
-fn grouped(admin: Command) -> Command {
-    let style = admin.get_styles().get_header();
-    let mut template = "{about}\n\n{usage-heading} {usage}\n\n".to_owned();
-    for (heading, names) in GROUPS {
-        let commands = names.iter().filter_map(|name| {
-            Some(Command::new(name).about(admin.find_subcommand(name)?.get_about()?.clone()))
-        });
-        let group = Command::new(heading).subcommands(commands).disable_help_subcommand(true);
-        let list = group.help_template("{subcommands}").render_help();
-        template += &format!("{style}{heading}:{style:#}\n{}\n", list.ansi());
-    }
-    template += &format!("{style}Options:{style:#}\n{{options}}");
-    admin.help_template(template)
 }
 
 /// The admin command that the rejected arguments would name, if they followed `admin`.
@@ -56,7 +50,9 @@ fn meant_for_admin(program: &mut Command, args: &[OsString], error: &Error) -> O
         Err(again) if unknown(&again).is_some_and(|it| program.find_subcommand(it).is_some()) => {
             None
         }
-        Err(_) => unknown(error).filter(|name| GROUPS.iter().any(|it| it.1.contains(&&**name))),
+        Err(_) => {
+            unknown(error).filter(|name| ADMIN_GROUPS.iter().any(|it| it.1.contains(&&**name)))
+        }
     }
 }
 
@@ -81,10 +77,24 @@ mod tests {
             assert!(help.contains("<COMMAND>\n\nCommon commands:\n  status "), "{help}");
             assert!(help.contains("--json") && help.contains("--config"), "{help}");
             for name in commands.iter().map(|it| it.get_name()) {
-                assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name} in GROUPS");
+                assert_eq!(
+                    help.matches(&format!("\n  {name} ")).count(),
+                    1,
+                    "{name} in ADMIN_GROUPS"
+                );
             }
         }
-        assert_eq!(GROUPS.iter().flat_map(|it| it.1).count(), commands.len());
+        pages::assert_all_grouped(program.find_subcommand("admin").unwrap(), ADMIN_GROUPS);
+    }
+
+    #[test]
+    fn the_help_begins_with_the_first_steps_and_hides_packaging() {
+        pages::assert_all_grouped(&Cli::command(), GROUPS);
+        for line in ["--help", "-h", "help"] {
+            let (help, _) = printed(line);
+            assert!(help.contains("<COMMAND>\n\nGet started:\n  init "), "{help}");
+            assert!(help.contains("--config") && !help.contains("  pages "), "{help}");
+        }
     }
 
     #[test]
