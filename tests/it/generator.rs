@@ -439,7 +439,7 @@ fn a_soak_whose_switch_does_not_come_back_audits_what_was_done() {
     let text = std::fs::read_to_string(&config).unwrap();
     std::fs::write(&config, text + "\nno such line").unwrap();
     soak.exits(ENVIRONMENT);
-    assert!(exit_reason(&soak).contains("is not ready"), "{}", exit_reason(&soak));
+    assert!(exit_reason(&soak).contains("has exited"), "{}", exit_reason(&soak));
     let printed = soak.printed();
     assert!(printed.contains("aborted: auditing the work done so far"), "{printed}");
     let audit = printed.lines().rfind(|line| line.starts_with("audit "));

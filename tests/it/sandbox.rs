@@ -16,7 +16,7 @@ struct Sandbox {
 }
 
 impl Sandbox {
-    /// Waits for the greeting. The sandbox itself limits each step of its start.
+    /// Waits for the greeting. The sandbox itself waits for as long as its processes live.
     fn start(command: Command, keyboard: PathBuf) -> Self {
         let mut process = Process::start("sandbox", command, &keyboard.with_extension("out"));
         while !process.printed().contains("quit") {
@@ -198,7 +198,6 @@ fn a_killed_sandbox_resumes_and_refunds_its_earlier_payments() {
         let (file, command) =
             (dir.path().join(name), command(&[options, &["--ready-file", name]].concat()));
         let mut process = Process::start("sandbox", command, &file.with_extension("out"));
-        // The sandbox limits each step of its start.
         while !file.exists() {
             assert!(process.is_running(), "{}", process.printed());
             std::thread::sleep(Duration::from_millis(100));
@@ -207,6 +206,15 @@ fn a_killed_sandbox_resumes_and_refunds_its_earlier_payments() {
         (ready["pid"], ready["http"]["pid"]) = (Value::Null, Value::Null);
         (process, ready)
     };
+    let output = dir.path().join("interrupted.out");
+    let mut interrupted = Process::start("sandbox", command(&[&ports.option()]), &output);
+    while !interrupted.printed().contains("Onboarding") {
+        assert!(interrupted.is_running(), "{}", interrupted.printed());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    interrupted.signal("INT");
+    assert_eq!(interrupted.wait(Duration::from_secs(180)).code(), Some(5));
+
     let shop = crate::shop::Shop::open();
     let (first, ready) =
         start("first", &[&ports.option(), "--no-yesterday", "--webhook", &shop.url()]);
@@ -229,6 +237,7 @@ fn a_killed_sandbox_resumes_and_refunds_its_earlier_payments() {
     }
     tests::assert_fails(&command(&[]).output().unwrap(), 3, "are in use");
     let greeting = first.printed();
+    assert!(greeting.contains("Beginning again"), "{greeting}");
     first.kill();
     // Earlier releases left this address at its default. No account here has an AppSecret.
     let file = dir.path().join("kept/channels/wechat-global.toml");

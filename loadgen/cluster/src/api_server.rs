@@ -1,6 +1,6 @@
 //! The HTTP API server of a deployment with several sites.
 
-use super::{Deployment, Process, loopback, wait_until};
+use super::{Deployment, Process, loopback};
 use loadgen_common::{Failure, admin};
 use std::io::Write;
 use std::net::SocketAddr;
@@ -58,11 +58,11 @@ impl Deployment {
     ) -> Result<Process, Failure> {
         let mut command = Command::new(&self.payswitch);
         command.args(["http", "--config"]).arg(self.file(file));
-        let mut process = self.pinned(|| {
+        let process = self.pinned(|| {
             self.start_helper("payswitch http", command, &file.replace(".toml", ".out"))
         })?;
-        let ready = async |_: &Process| admin::ready(address).await;
-        wait_until(&mut process, "is not ready", ready).await?;
+        self.patience.expect_running(&process);
+        self.wait_until(&process, "get ready", async || admin::ready(address).await).await?;
         Ok(process)
     }
 }

@@ -1,6 +1,6 @@
 //! Backs a deployment up, and builds a new one from the backup as an operator would.
 
-use super::{Deployment, Folder, Process, wait_until};
+use super::{Deployment, Folder, Patience, Process};
 use crate::under;
 use loadgen_common::{Exit, Failure};
 use loadgen_simulators::web::keys::random_hex;
@@ -69,12 +69,11 @@ impl Deployment {
         let key = format!("drill,{secret}");
         let mut command = rclone(&["serve", "s3", "--addr", "127.0.0.1:0", "--auth-key", &key]);
         command.arg(self.file(S3));
-        let mut server = self.start_helper("rclone serve s3", command, "s3.out")?;
+        let server = self.start_helper("rclone serve s3", command, "s3.out")?;
         let address = |server: &Process| {
             Some(server.printed().split_once("[http://")?.1.split_once('/')?.0.to_owned())
         };
-        wait_until(&mut server, "did not start", async |it: &Process| address(it).is_some())
-            .await?;
+        self.wait_until(&server, "start", async || address(&server).is_some()).await?;
         let (address, password) =
             (address(&server).unwrap_or_default(), printed(&["obscure", &secret]));
         let config = format!(
@@ -126,9 +125,9 @@ impl Deployment {
     pub async fn follow(&self) -> Result<Process, Failure> {
         let mut command = self.backup_command()?;
         command.arg("--follow");
-        let mut process = self.start_helper("payswitch backup --follow", command, "follow.out")?;
-        let ships = async |process: &Process| process.printed().contains("following");
-        wait_until(&mut process, "did not ship a first backup", ships).await?;
+        let process = self.start_helper("payswitch backup --follow", command, "follow.out")?;
+        let ships = async || process.printed().contains("following");
+        self.wait_until(&process, "ship a first backup", ships).await?;
         Ok(process)
     }
 
@@ -183,6 +182,8 @@ impl Deployment {
             shim: OnceLock::new(),
             shares_clock: AtomicBool::new(false),
             nice: 0.into(),
+            leading: self.founders.into(),
+            patience: Patience::default(),
         };
         Ok((new, end_ms))
     }
@@ -196,7 +197,7 @@ impl Deployment {
             processes.push(self.start(site)?);
             self.retry_admin(&["member", "add", &site.to_string()]).await?;
         }
-        for (site, process) in self.sites().zip(&mut processes) {
+        for (site, process) in self.sites().zip(&processes) {
             self.wait_channels_up(site, process).await?;
         }
         Ok(processes)

@@ -15,6 +15,7 @@ mod checkout;
 mod cores;
 mod dedicated;
 mod folder;
+mod patience;
 mod process;
 mod provider_relay;
 mod providers;
@@ -34,8 +35,9 @@ use loadgen_common::admin::{Status, total};
 use loadgen_common::config::{ALL_SITES_MAX, GatewayFile};
 use loadgen_common::interrupt::in_own_group;
 use loadgen_common::{Exit, Failure};
+use patience::Patience;
 pub use process::Process;
-use process::{POLL, READY_TIMEOUT};
+use process::READY_TIMEOUT;
 pub use provider_relay::Provider;
 pub use providers::{ChannelIds, ProviderSetup};
 pub use relay::{CutScope, Packets, Relay, Stats};
@@ -108,6 +110,9 @@ pub struct Deployment {
     nice: AtomicU8,
     /// The cores reserved for the sites and the HTTP API server, if any.
     pub cores: Option<Cores>,
+    /// The number of sites that lead while all run, from site 1 on.
+    leading: AtomicU8,
+    patience: Patience,
 }
 
 impl Deployment {
@@ -159,7 +164,7 @@ impl Deployment {
 
     fn load(folder: Folder, payswitch: PathBuf, base: u16, founders: u8) -> Result<Self, Failure> {
         let gateway = GatewayFile::load(&folder.path().join("gateway.toml"))?;
-        let (earlier, shim, shares_clock, nice, cores) = Default::default();
+        let (earlier, shim, shares_clock, nice, cores, patience) = Default::default();
         Ok(Self {
             folder,
             payswitch,
@@ -171,6 +176,8 @@ impl Deployment {
             shares_clock,
             nice,
             cores,
+            leading: founders.into(),
+            patience,
         })
     }
 
@@ -190,6 +197,15 @@ impl Deployment {
     /// Lowers the priority of the sites that start from now on.
     pub fn set_nice(&self, nice: u8) {
         self.nice.store(nice, Relaxed);
+    }
+
+    /// Gives the first `count` sites a higher `leader_priority`. They must not run yet.
+    pub fn prefer_sites(&self, count: u8) -> Result<(), Failure> {
+        self.leading.store(count, Relaxed);
+        (1..=count).try_for_each(|site| {
+            let entry = format!("\nid = {site}\n");
+            self.configure(&entry, &format!("{entry}leader_priority = 1\n"))
+        })
     }
 
     fn binary(&self, site: u8) -> &Path {
@@ -391,9 +407,10 @@ impl Deployment {
         command: Command,
         output: &str,
     ) -> Result<Process, Failure> {
-        let mut process = self.start_helper(name, command, output)?;
-        let ready = async |process: &Process| process.printed().contains("ready");
-        wait_until(&mut process, "is not ready", ready).await?;
+        let process = self.start_helper(name, command, output)?;
+        self.patience.expect_running(&process);
+        self.wait_until(&process, "get ready", async || process.printed().contains("ready"))
+            .await?;
         Ok(process)
     }
 
@@ -415,23 +432,25 @@ impl Deployment {
         let output = self.file(&format!("site-{site}.out"));
         let mut command = under::niced(&self.site_command(site)?, self.nice.load(Relaxed))?;
         let name = format!("payswitch serve (site {site})");
-        self.pinned(|| Process::start(&name, &mut command, &output))
+        let process = self.pinned(|| Process::start(&name, &mut command, &output))?;
+        self.patience.expect_running(&process);
+        Ok(process)
     }
 
     /// Waits until a site is ready.
-    pub async fn wait_ready(&self, site: u8, process: &mut Process) -> Result<(), Failure> {
-        wait_until(process, "is not ready", async |_| admin::ready(self.admin(site)).await).await
+    pub async fn wait_ready(&self, site: u8, process: &Process) -> Result<(), Failure> {
+        self.wait_until(process, "get ready", async || admin::ready(self.admin(site)).await).await
     }
 
     /// Waits until all channels are up. A site is ready before that, but rejects payments.
-    pub async fn wait_channels_up(&self, site: u8, process: &mut Process) -> Result<(), Failure> {
-        let all_up = async |_: &Process| {
+    pub async fn wait_channels_up(&self, site: u8, process: &Process) -> Result<(), Failure> {
+        let all_up = async || {
             let status = self.status(site).await;
             status.is_some_and(|status| {
                 !status.channels.is_empty() && status.channels.iter().all(|channel| channel.up)
             })
         };
-        wait_until(process, "cannot reach its providers", all_up).await
+        self.wait_until(process, "reach its providers", all_up).await
     }
 
     /// Returns a site's status, or `None` if the site is down.
@@ -471,9 +490,12 @@ impl Deployment {
     /// Waits until every shard has a leader and, for at most `timeout`, until the sites lead equal
     /// shares. Sites are ready earlier, while the first to start still hand shards over.
     pub async fn wait_balanced(&self, timeout: Duration) -> Result<(), Failure> {
-        let sites = self.sites().count();
-        wait_zero(timeout, || async { Some(unbalanced(&self.leaders().await, sites)) }).await;
-        self.wait_responsive(1, true).await
+        let sites = self.leading.load(Relaxed).into();
+        self.wait_for("the sites to share the shards", async {
+            wait_zero(timeout, || async { Some(unbalanced(&self.leaders().await, sites)) }).await;
+            self.wait_responsive(1, true).await
+        })
+        .await
     }
 
     /// Waits until a site responds. With `needs_leaders`, every shard must have a leader too.
@@ -482,7 +504,7 @@ impl Deployment {
         while self.status(site).await.is_none()
             || needs_leaders && self.leaders().await.contains(&0)
         {
-            if started.elapsed() > READY_TIMEOUT {
+            if self.is_overdue(started) {
                 return Err(Failure::environment(format_args!("site {site} is not ready")));
             }
             tokio::time::sleep(STATUS_AGE / 4).await;
@@ -492,7 +514,8 @@ impl Deployment {
 
     /// Runs `payswitch admin`, which must succeed.
     pub async fn run_admin(&self, site: u8, args: &[&str]) -> Result<(), Failure> {
-        self.spawn_admin(site, args, "admin.out")?.finish().await
+        let started = Instant::now();
+        self.spawn_admin(site, args, "admin.out")?.finish(|| self.is_overdue(started)).await
     }
 
     /// Like [`Self::run_admin`], but returns the command's output.
@@ -501,8 +524,8 @@ impl Deployment {
         static SEQUENCE: AtomicU64 = AtomicU64::new(0);
         let output = format!("admin-{}.answer", SEQUENCE.fetch_add(1, Relaxed));
         drop(std::fs::remove_file(self.file(&output)));
-        let mut process = self.spawn_admin(site, args, &output)?;
-        let printed = process.finish().await.map(|()| process.printed());
+        let (mut process, started) = (self.spawn_admin(site, args, &output)?, Instant::now());
+        let printed = process.finish(|| self.is_overdue(started)).await.map(|()| process.printed());
         drop(std::fs::remove_file(self.file(&output)));
         printed
     }
@@ -592,22 +615,6 @@ impl Deployment {
         let reason = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         Err(Failure::new(Exit::Audit, format_args!("site {site}: the log is damaged: {reason}")))
     }
-}
-
-/// Waits until `holds` is true. Fails if the process exits or [`READY_TIMEOUT`] passes first.
-async fn wait_until(
-    process: &mut Process,
-    problem: &str,
-    holds: impl AsyncFn(&Process) -> bool,
-) -> Result<(), Failure> {
-    let started = Instant::now();
-    while !holds(process).await {
-        if process.has_exited() || started.elapsed() > READY_TIMEOUT {
-            return Err(process.failure(problem));
-        }
-        tokio::time::sleep(POLL).await;
-    }
-    Ok(())
 }
 
 /// Counts the shards without a leader, or with one that leads more than its share.

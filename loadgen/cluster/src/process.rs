@@ -5,12 +5,13 @@
 //! thread.
 
 use loadgen_common::Failure;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{Error, ErrorKind};
+use std::io::Error;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// Longest wait for a process to become ready, or to end.
@@ -20,8 +21,37 @@ pub(super) const POLL: Duration = Duration::from_millis(5);
 /// A child process that is killed when dropped.
 pub struct Process {
     child: Child,
+    handle: Arc<Handle>,
+}
+
+/// Observes a process without owning it.
+#[derive(Clone)]
+pub(super) struct Handle {
+    pid: Pid,
     name: String,
     output: PathBuf,
+}
+
+impl Handle {
+    /// Fails if the process has exited. It is not reaped, so its owner still gets the status.
+    pub(super) fn check_running(&self) -> Result<(), Failure> {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        match waitid(WaitId::Pid(self.pid), options) {
+            Ok(None) => Ok(()),
+            _ => Err(self.failure("has exited")),
+        }
+    }
+
+    fn printed(&self) -> String {
+        std::fs::read_to_string(&self.output).unwrap_or_default()
+    }
+
+    fn failure(&self, what: impl Display) -> Failure {
+        let printed = self.printed();
+        let mut tail: Vec<&str> = printed.lines().rev().take(5).collect();
+        tail.reverse();
+        Failure::environment(format_args!("{} {what}:\n{}", self.name, tail.join("\n")))
+    }
 }
 
 impl Process {
@@ -34,7 +64,7 @@ impl Process {
         let both = file.and_then(|file| Ok((file.try_clone()?, file)));
         let (errors, file) = both.map_err(|error| not_started(name, &error))?;
         let mut process = Self::start_to(name, command, file.into(), errors.into())?;
-        process.output = output.to_owned();
+        Arc::make_mut(&mut process.handle).output = output.to_owned();
         Ok(process)
     }
 
@@ -50,7 +80,25 @@ impl Process {
     ) -> Result<Self, Failure> {
         let child = command.stdin(Stdio::null()).stdout(output).stderr(errors).spawn();
         let child = child.map_err(|error| not_started(name, &error))?;
-        Ok(Self { child, name: name.to_owned(), output: PathBuf::new() })
+        let (pid, name) = (Pid::from_child(&child), name.to_owned());
+        Ok(Self { child, handle: Arc::new(Handle { pid, name, output: PathBuf::new() }) })
+    }
+
+    /// Returns a handle that ends when the process is dropped, or told to stop.
+    pub(super) fn watch(&self) -> Weak<Handle> {
+        Arc::downgrade(&self.handle)
+    }
+
+    fn end_watches(&mut self) {
+        self.handle = Arc::new(Handle::clone(&self.handle));
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.handle.name
+    }
+
+    pub(super) fn check_running(&self) -> Result<(), Failure> {
+        self.handle.check_running()
     }
 
     /// Waits for the process to exit on its own, and returns the exit code.
@@ -72,6 +120,7 @@ impl Process {
 
     /// Sends SIGKILL, and waits for the process to exit.
     pub async fn kill(mut self) {
+        self.end_watches();
         // Fails only when it has already ended.
         drop(self.child.kill());
         let started = Instant::now();
@@ -92,11 +141,7 @@ impl Process {
 
     fn signal(&self, signal: Signal) -> Result<(), Failure> {
         // An exited child keeps its PID until it is reaped.
-        let sent = match Pid::from_raw(self.child.id() as i32) {
-            Some(pid) => kill_process(pid, signal).map_err(Error::from),
-            None => Err(Error::from(ErrorKind::NotFound)),
-        };
-        sent.map_err(|error| {
+        kill_process(self.handle.pid, signal).map_err(|error| {
             self.failure(format_args!("could not be sent the signal {signal:?}: {error}"))
         })
     }
@@ -112,14 +157,22 @@ impl Process {
     }
 
     /// Sends SIGTERM, and waits for a successful exit.
-    pub async fn stop(mut self) -> Result<(), Failure> {
-        self.signal(Signal::TERM)?;
-        self.finish().await
+    pub async fn stop(self) -> Result<(), Failure> {
+        let started = Instant::now();
+        self.stop_unless(|| started.elapsed() > READY_TIMEOUT).await
     }
 
-    pub(crate) async fn finish(&mut self) -> Result<(), Failure> {
-        let started = Instant::now();
-        while !self.has_exited() && started.elapsed() < READY_TIMEOUT {
+    pub(super) async fn stop_unless(
+        mut self,
+        is_overdue: impl Fn() -> bool,
+    ) -> Result<(), Failure> {
+        self.end_watches();
+        self.signal(Signal::TERM)?;
+        self.finish(is_overdue).await
+    }
+
+    pub(super) async fn finish(&mut self, is_overdue: impl Fn() -> bool) -> Result<(), Failure> {
+        while !self.has_exited() && !is_overdue() {
             tokio::time::sleep(POLL).await;
         }
         match self.status() {
@@ -131,15 +184,12 @@ impl Process {
 
     /// Returns the process's output so far.
     pub fn printed(&self) -> String {
-        std::fs::read_to_string(&self.output).unwrap_or_default()
+        self.handle.printed()
     }
 
     /// A failure that includes the last lines of its output.
     pub fn failure(&self, what: impl Display) -> Failure {
-        let printed = self.printed();
-        let mut tail: Vec<&str> = printed.lines().rev().take(5).collect();
-        tail.reverse();
-        Failure::environment(format_args!("{} {what}:\n{}", self.name, tail.join("\n")))
+        self.handle.failure(what)
     }
 
     /// How long its main thread has run or waited for a core.

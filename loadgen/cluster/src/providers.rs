@@ -1,6 +1,8 @@
 //! A deployment's simulated providers, which take QR code, barcode and card payments.
 
+use super::process::POLL;
 use super::{Deployment, Process, SITE_STEP, loadgen_path, loopback};
+use futures_util::future::try_join_all;
 use loadgen_common::Failure;
 use loadgen_simulators::web::payer::wallet::{self, PaidCharge};
 use loadgen_simulators::web::{Accounts, Kind, console};
@@ -8,6 +10,7 @@ use loadgen_simulators::{acquirer, providers, qfpay, wechatpay};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
+use std::thread::JoinHandle;
 
 /// The offset of the callback port within each site's ports.
 pub(super) const CALLBACKS_PORT: u16 = 4;
@@ -56,17 +59,15 @@ impl Deployment {
         all: &[ProviderSetup],
         seed: u64,
     ) -> Result<Vec<Process>, Failure> {
-        let mut processes = Vec::new();
         if all.is_empty() {
-            return Ok(processes);
+            return Ok(Vec::new());
         }
+        self.wait_for("the simulators to generate their keys", self.create_providers(all)).await?;
         let mut entries = String::new();
-        for (index, ProviderSetup { kind, faults }) in all.iter().enumerate() {
-            let (name, [first, second]) = (kind.name, self.addresses(kind));
-            let config = self.file(&format!("{name}.toml"));
-            (kind.create)(&config, first)?;
+        for (index, ProviderSetup { kind, .. }) in all.iter().enumerate() {
             if kind.is_wallet() {
-                listen_also(&config, second)?;
+                let [first, second] = self.addresses(kind);
+                listen_also(&self.file(&format!("{}.toml", kind.name)), second)?;
                 let access = format!("[\"https://{first}\", \"https://{second}\"]");
                 let ChannelIds { order, barcode } = ChannelIds::at(index);
                 let numbered = kind.channels.replace("ORDER_NUMBER", &order.to_string());
@@ -74,23 +75,33 @@ impl Deployment {
                     .replace("CODE_NUMBER", &barcode.to_string())
                     .replace("ACCESS", &access);
             }
-            processes.push(self.start_simulator(name, faults, seed).await?);
         }
         self.configure_channels(all, &entries)?;
-        Ok(processes)
+        self.resume_providers(all, seed).await
     }
 
-    /// Starts the providers that an earlier run has configured.
+    /// Writes the providers' configurations and keys. RSA keys take seconds, so each has a thread.
+    async fn create_providers(&self, all: &[ProviderSetup]) -> Result<(), Failure> {
+        let spawn = |&ProviderSetup { kind, .. }: &ProviderSetup| {
+            let config = self.file(&format!("{}.toml", kind.name));
+            let [address, _] = self.addresses(kind);
+            std::thread::spawn(move || (kind.create)(&config, address).map(drop))
+        };
+        let mut threads = Writers(all.iter().map(spawn).collect());
+        while !threads.0.iter().all(JoinHandle::is_finished) {
+            tokio::time::sleep(POLL).await;
+        }
+        threads.join()
+    }
+
+    /// Starts providers that are already configured, side by side.
     pub async fn resume_providers(
         &self,
         all: &[ProviderSetup],
         seed: u64,
     ) -> Result<Vec<Process>, Failure> {
-        let mut processes = Vec::new();
-        for ProviderSetup { kind, faults } in all {
-            processes.push(self.start_simulator(kind.name, faults, seed).await?);
-        }
-        Ok(processes)
+        try_join_all(all.iter().map(|it| self.start_simulator(it.kind.name, &it.faults, seed)))
+            .await
     }
 
     /// Starts the simulator that `NAME.toml` configures.
@@ -170,6 +181,22 @@ impl Deployment {
         pick(&loadgen_common::config::read(&path)?).ok_or_else(|| {
             Failure::environment(format_args!("{} lacks an account", path.display()))
         })
+    }
+}
+
+/// Threads that write to a deployment's folder. They must end before an interruption removes it.
+struct Writers(Vec<JoinHandle<Result<(), Failure>>>);
+
+impl Writers {
+    fn join(&mut self) -> Result<(), Failure> {
+        let panicked = |_| Failure::environment("cannot create a simulator's keys");
+        self.0.drain(..).map(|it| it.join().map_err(panicked).flatten()).fold(Ok(()), Result::and)
+    }
+}
+
+impl Drop for Writers {
+    fn drop(&mut self) {
+        drop(self.join());
     }
 }
 

@@ -58,6 +58,8 @@ fn deployment(dir: &Path, admins: &[SocketAddr]) -> Deployment {
         shim,
         shares_clock,
         cores: None,
+        leading: founders.into(),
+        patience: Patience::default(),
         nice: 0.into(),
     }
 }
@@ -93,7 +95,7 @@ fn waiting_for_channels_ends_when_all_are_up() {
         let mut sleeps = std::process::Command::new("sleep");
         let output = dir.path().join("out");
         let mut process = Process::start("sleep", sleeps.arg("60"), &output).ok().unwrap();
-        assert!(deployment.wait_channels_up(1, &mut process).await.is_ok());
+        assert!(deployment.wait_channels_up(1, &process).await.is_ok());
     });
     server.join().unwrap();
 }

@@ -6,6 +6,7 @@
 
 mod checkout;
 mod commands;
+mod first_start;
 mod hong_kong;
 mod keyboard;
 mod payer;
@@ -20,6 +21,7 @@ use crate::drill;
 use crate::stage::{Extras, ScenarioArgs, Stage, StageConfig};
 use checkout::Checkout;
 use clap::Args;
+use first_start::FirstStart;
 use loadgen_cluster::{Deployment, Process, ProviderSetup, shim};
 use loadgen_common::{Failure, Stop, Watch};
 use loadgen_load::drive::Phase;
@@ -116,6 +118,8 @@ impl Sandbox {
     async fn start(args: &SandboxArgs) -> Result<Self, Failure> {
         let saved = SavedState::next(args.scenario.dir.as_deref(), args.port_base).await?;
         let resumes = saved.run > 0;
+        let new_dir = args.scenario.dir.as_deref().filter(|_| !resumes);
+        let first_start = new_dir.map(FirstStart::claim).transpose()?;
         if resumes {
             println!("Resuming with the same ports, credentials and payments. {RESUME_NOTE}");
         }
@@ -128,6 +132,7 @@ impl Sandbox {
         let mute = format!("--mute-amount={IN_DOUBT_AMOUNT}");
         let gear = Extras {
             resumes,
+            patient: true,
             configure: Some(match (resumes, has_yesterday) {
                 (true, _) => setup::stay_on_loopback,
                 (false, true) => |deployment| setup::configure(deployment, -DAY_S),
@@ -155,7 +160,11 @@ impl Sandbox {
         let seed = args.scenario.seed ^ (u64::from(saved.run) << 32);
         let stage = Stage::build(&ScenarioArgs { seed, ..args.scenario.clone() }, &cast).await?;
         let opened = Self::open(stage, saved, has_yesterday, args);
-        Watch::new().unless_interrupted("start-up", opened).await
+        let sandbox = Watch::new().unless_interrupted("start-up", opened).await?;
+        first_start.into_iter().for_each(FirstStart::finish);
+        // Commands cannot be interrupted, and `start` would wait for ever without a majority.
+        sandbox.stage.deployment.set_patient(false);
+        Ok(sandbox)
     }
 
     /// Starts the HTTP API server and its clients, and creates yesterday's sample sales.
@@ -169,6 +178,7 @@ impl Sandbox {
         let webhook = Webhook::listen().await?;
         let is_new = saved.run == 0;
         if is_new {
+            println!("Onboarding the merchants ...");
             setup::assign_accounts(&stage).await?;
             setup::open_hong_kong_shop(deployment).await?;
             shops::set_limits(deployment).await?;
@@ -186,9 +196,12 @@ impl Sandbox {
             // A site on the true clock would book them today.
             deployment.faults(1)?;
             saved.samples_s = Some(shops::now_s() - DAY_S);
-            shops.sell_yesterday().await;
-            deployment.wait_final(FINAL_TIMEOUT).await;
-            deployment.wait_delivered(FINAL_TIMEOUT).await;
+            let sold = async {
+                shops.sell_yesterday().await;
+                deployment.wait_final(FINAL_TIMEOUT).await;
+                Ok(deployment.wait_delivered(FINAL_TIMEOUT).await)
+            };
+            deployment.wait_for("the sample sales", sold).await?;
             api_server.kill().await;
             stage.restart_in_the_present().await?;
             api_server = deployment.start_api_server().await?;
@@ -200,9 +213,10 @@ impl Sandbox {
         saved.write(deployment)?;
         let checkout = Checkout::open(deployment, &saved).await?;
         let portal = Portal::listen(saved.port_base, Rc::clone(&shops)).await?;
+        println!("Checking that every provider takes a payment ...");
         deployment.wait_balanced(BALANCE_TIMEOUT).await?;
-        let probe =
-            setup::retry(async || shops.probe().await.and(check_channels(deployment).await));
+        let probe = async || shops.probe().await.and(check_channels(deployment).await);
+        let probe = deployment.retry("the first payments", probe);
         if is_new {
             probe.await?;
         } else if tokio::time::timeout(PROBE_TIMEOUT, probe).await != Ok(Ok(())) {

@@ -7,6 +7,7 @@
 mod processes;
 
 use clap::Args;
+use futures_util::future::try_join_all;
 use loadgen_audit::{Audit, AuditConditions, EventsDue, Evidence, Source};
 use loadgen_cluster::{
     DedicatedRoute, Deployment, Process, Provider, ProviderSetup, Relay, Setup, Stats,
@@ -34,6 +35,8 @@ const DAY_MS: u64 = 86_400_000;
 /// The random stream that the run id is drawn from.
 const RUN_ID_STREAM: u64 = 400;
 pub(crate) const MERCHANTS: u32 = 200;
+/// The exponent of the load's distribution over the merchants.
+pub(crate) const ZIPF: f64 = 0.5;
 /// The default request mix: payments, queries and refunds.
 pub(crate) const MIX: Mix = Mix::of(80, 15, 5);
 /// The name of the native channel's *fault plan*, the file with its simulator's options.
@@ -140,6 +143,8 @@ pub(crate) struct Extras<'a> {
     pub(crate) cores: Option<u8>,
     /// Whether to reuse the deployment and providers that an earlier run left in the folder.
     pub(crate) resumes: bool,
+    /// Whether the deployment begins [patient](Deployment::set_patient).
+    pub(crate) patient: bool,
 }
 
 pub(crate) struct Stage {
@@ -194,6 +199,7 @@ impl Stage {
             port_base: config.extras.port_base,
             ..Setup::default()
         })?;
+        deployment.set_patient(config.extras.patient);
         deployment.cores = config.extras.cores.map(loadgen_cluster::Cores::reserve).transpose()?;
         for (from, to) in config.extras.settings {
             deployment.configure(from, to)?;
@@ -269,8 +275,8 @@ impl Stage {
             events: !config.extras.no_events,
         };
         let encoder = Encoder::new(merchants);
-        let session =
-            Session::connect(&gateway, Rc::clone(&plan), encoder, Some(writer), options).await?;
+        let session = Session::open(&gateway, Rc::clone(&plan), encoder, Some(writer), options)?;
+        deployment.retry("the gateway to connect", async || session.wait_connected().await).await?;
         let dump = |site| Source::Dump {
             payswitch: deployment.payswitch.clone(),
             data: deployment.data(site),
@@ -350,8 +356,17 @@ impl Stage {
 
     pub(crate) async fn start(&self, site: u8) -> Result<(), Failure> {
         self.sites.claim(site)?;
-        let mut process = self.deployment.start(site)?;
-        self.deployment.wait_ready(site, &mut process).await?;
+        let process = self.deployment.start(site)?;
+        self.deployment.wait_ready(site, &process).await?;
+        self.sites.put(site, process)
+    }
+
+    /// As [`Self::start`], and waits until the site reaches its providers.
+    pub(crate) async fn start_serving(&self, site: u8) -> Result<(), Failure> {
+        self.sites.claim(site)?;
+        let process = self.deployment.start(site)?;
+        self.deployment.wait_ready(site, &process).await?;
+        self.deployment.wait_channels_up(site, &process).await?;
         self.sites.put(site, process)
     }
 
@@ -360,7 +375,8 @@ impl Stage {
     pub(crate) async fn restart_in_the_present(&self) -> Result<(), Failure> {
         let sites = || self.deployment.sites();
         let running = sites().map(|site| self.sites.take(site));
-        stop_all(running.collect::<Result<_, _>>()?).await?;
+        let running = running.collect::<Result<Vec<_>, _>>()?;
+        try_join_all(running.into_iter().map(|site| self.deployment.stop(site))).await?;
         self.deployment.set_clock(0)?;
         let mut started = sites().zip(start_all(&self.deployment, self.witness).await?);
         started.try_for_each(|(site, process)| self.sites.put(site, process))
@@ -503,12 +519,12 @@ impl Stage {
         let spare = spare.ok_or_else(|| Failure::usage("this deployment has no spare site"))?;
         let other = self.deployment.sites().find(|site| *site != lost).unwrap_or(1);
         self.sites.claim(spare)?;
-        let mut process = self.deployment.start(spare)?;
+        let process = self.deployment.start(spare)?;
         for (verb, site) in [("add", spare), ("remove", lost)] {
             self.retry_admin(other, &["member", verb, &site.to_string()]).await?;
         }
-        self.deployment.wait_ready(spare, &mut process).await?;
-        self.deployment.wait_channels_up(spare, &mut process).await?;
+        self.deployment.wait_ready(spare, &process).await?;
+        self.deployment.wait_channels_up(spare, &process).await?;
         self.sites.put(spare, process)?;
         self.joined.set(true);
         Ok(spare)
@@ -731,8 +747,8 @@ pub(crate) async fn start_all(
     witness: Option<u8>,
 ) -> Result<Vec<Process>, Failure> {
     let started = deployment.sites().map(|site| deployment.start(site));
-    let mut processes = started.collect::<Result<Vec<_>, _>>()?;
-    for (site, process) in deployment.sites().zip(&mut processes) {
+    let processes = started.collect::<Result<Vec<_>, _>>()?;
+    for (site, process) in deployment.sites().zip(&processes) {
         deployment.wait_ready(site, process).await?;
         if witness != Some(site) {
             deployment.wait_channels_up(site, process).await?;
@@ -793,7 +809,7 @@ fn params(seed: u64, now_ms: u64, config: &StageConfig<'_>, merchants: Vec<Strin
         hot_ppm: 0,
         notify: !config.extras.no_events,
         tags: true,
-        zipf: 0.5,
+        zipf: ZIPF,
         lag: (config.rate / 2.0).ceil() as u64,
         reach: REACH,
         known: 0,

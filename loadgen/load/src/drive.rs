@@ -175,6 +175,19 @@ impl Session {
         acks: Option<AckWriter>,
         options: Options,
     ) -> Result<Self, Failure> {
+        let session = Self::open(gateway, plan, encoder, acks, options)?;
+        Watch::new().unless_interrupted("start-up", session.wait_connected()).await?;
+        Ok(session)
+    }
+
+    /// As [`Session::connect`], but connects in the background.
+    pub fn open(
+        gateway: &GatewayFile,
+        plan: Rc<Plan>,
+        encoder: Encoder,
+        acks: Option<AckWriter>,
+        options: Options,
+    ) -> Result<Self, Failure> {
         let credentials = Credentials::load(&gateway.cert, &gateway.key, &gateway.ca)?;
         let transport = tls::transport(0, 4, IDLE_TIMEOUT, Some(KEEP_ALIVE));
         let client = credentials.client(ALPN_GATEWAY, transport)?;
@@ -190,12 +203,11 @@ impl Session {
             link.subscribes.set(options.events && index < sites.len());
             link.keep_connected(&state, &client);
         }
-        let session = Self { state, client, sites: sites.to_vec(), options, seed };
-        Watch::new().unless_interrupted("start-up", session.wait_connected()).await?;
-        Ok(session)
+        Ok(Self { state, client, sites: sites.to_vec(), options, seed })
     }
 
-    async fn wait_connected(&self) -> Result<(), Failure> {
+    /// Waits a few seconds for connections to a majority of the sites.
+    pub async fn wait_connected(&self) -> Result<(), Failure> {
         let started = Instant::now();
         loop {
             let (up, all, error) = {

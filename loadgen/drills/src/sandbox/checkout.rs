@@ -2,7 +2,7 @@
 
 use super::WALLETS;
 use super::saved::SavedState;
-use super::setup::{admin, retry};
+use super::setup::admin;
 use super::shops::{FIRST_SHOP, Shops};
 use loadgen_cluster::Deployment;
 use loadgen_common::Failure;
@@ -22,21 +22,22 @@ impl Checkout {
         let printed =
             admin(deployment, &["merchant", "code", "create", FIRST_SHOP, "--store", "harbour"])
                 .await?;
-        let store = retry(async || {
-            // If the first response is lost, only a reset shows a URL again.
-            match deployment
-                .admin_output(1, &["merchant", "store", "create", FIRST_SHOP, "harbour"])
-                .await
-            {
-                Err(_) => {
-                    deployment
-                        .admin_output(1, &["merchant", "store", "reset", FIRST_SHOP, "harbour"])
-                        .await
+        let store = deployment
+            .retry("the shopkeeper's page", async || {
+                // If the first response is lost, only a reset shows a URL again.
+                match deployment
+                    .admin_output(1, &["merchant", "store", "create", FIRST_SHOP, "harbour"])
+                    .await
+                {
+                    Err(_) => {
+                        deployment
+                            .admin_output(1, &["merchant", "store", "reset", FIRST_SHOP, "harbour"])
+                            .await
+                    }
+                    created => created,
                 }
-                created => created,
-            }
-        })
-        .await?;
+            })
+            .await?;
         Ok([printed, store].map(|it| it.lines().last().unwrap_or_default().to_owned()))
     }
 

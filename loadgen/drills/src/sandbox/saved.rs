@@ -33,14 +33,13 @@ pub(super) struct SavedState {
 impl SavedState {
     /// Loads the state for the next run in `dir`, and waits until its ports are free.
     pub(super) async fn next(dir: Option<&Path>, port_base: Option<u16>) -> Result<Self, Failure> {
-        let Some(dir) = dir.filter(|it| it.join("site-1.toml").exists()) else {
+        let Some(dir) = dir.filter(|it| it.join(FILE).exists()) else {
             return Ok(Self::default());
         };
         let cannot = |why: String| format!("cannot resume in {}: {why}", dir.display());
         let read = std::fs::read(dir.join(FILE)).and_then(|it| Ok(serde_json::from_slice(&it)?));
         let saved: Self = read.map_err(|error| {
-            let advice = "Only a sandbox that was once ready can resume: use an empty --dir";
-            Failure::usage(cannot(format!("{FILE}: {error}. {advice}")))
+            Failure::usage(cannot(format!("{FILE}: {error}: use an empty --dir")))
         })?;
         let base = saved.port_base;
         if port_base.is_some_and(|it| it != 0 && it != base) {

@@ -7,11 +7,6 @@ use loadgen_cluster::{ChannelIds, Deployment};
 use loadgen_common::{Failure, config};
 use loadgen_simulators::{acquirer, alipay, unionpay, wechatpay};
 use serde_json::Value;
-use std::time::{Duration, Instant};
-
-/// How long one step of the start-up is retried.
-const STEP_TIMEOUT: Duration = Duration::from_secs(120);
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Text replacements in the sites' configuration files, whose defaults suit drills.
 const SETTINGS: [(&str, &str); 15] = [
@@ -190,14 +185,15 @@ pub(super) async fn open_hong_kong_shop(deployment: &Deployment) -> Result<(), F
     let create = ["merchant", "create", HONG_KONG_SHOP, &account, "--utc-offset=+08:00"];
     let create = [&create[..], &store].concat();
     // A first attempt may succeed without a response, and then its retry is rejected.
-    retry(async || match deployment.admin_output(1, &create).await {
-        Err(failure) => {
-            let shown = deployment.admin_output(1, &["merchant", "show", HONG_KONG_SHOP]).await;
-            shown.ok().filter(|it| it.contains("Harbour Tea")).map(drop).ok_or(failure)
-        }
-        Ok(_) => Ok(()),
-    })
-    .await?;
+    deployment
+        .retry("the shop in Hong Kong", async || match deployment.admin_output(1, &create).await {
+            Err(failure) => {
+                let shown = deployment.admin_output(1, &["merchant", "show", HONG_KONG_SHOP]).await;
+                shown.ok().filter(|it| it.contains("Harbour Tea")).map(drop).ok_or(failure)
+            }
+            Ok(_) => Ok(()),
+        })
+        .await?;
     for kind in [&alipay::KIND, &unionpay::KIND] {
         let (_, account) = deployment.accounts(kind)?.swap_remove(0);
         admin(deployment, &["account", HONG_KONG_SHOP, kind.name, &account]).await?;
@@ -260,16 +256,6 @@ pub(super) async fn webhook(
 
 /// Runs `payswitch admin` until it succeeds, and returns its output.
 pub(super) async fn admin(deployment: &Deployment, args: &[&str]) -> Result<String, Failure> {
-    retry(async || deployment.admin_output(1, args).await).await
-}
-
-/// Retries a step of the start-up, during which leaders still change.
-pub(crate) async fn retry<T>(step: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
-    let started = Instant::now();
-    loop {
-        match step().await {
-            Err(_) if started.elapsed() < STEP_TIMEOUT => tokio::time::sleep(RETRY_PAUSE).await,
-            result => return result,
-        }
-    }
+    let what = format!("`admin {}`", args.join(" "));
+    deployment.retry(what, async || deployment.admin_output(1, args).await).await
 }

@@ -15,7 +15,7 @@ use crate::drill::catalogue::{self, Drill};
 use crate::drill::script::{Fault, Script};
 use crate::drill::targets::Targets;
 use crate::peak::{self, Product, SaleOutcome, SaleStream, Traffic};
-use crate::sandbox::setup::{retry, set_webhook};
+use crate::sandbox::setup::set_webhook;
 use crate::stage::{Extras, Stage};
 use futures_util::future::join_all;
 use loadgen_cluster::{DedicatedRoute, Deployment, ProviderSetup};
@@ -257,7 +257,9 @@ async fn elections(deployment: &Deployment) -> Result<[u64; SHARDS as usize], Fa
     for site in deployment.sites() {
         let silent = || Failure::environment(format_args!("cannot read site {site}'s metrics"));
         // A busy host can delay a response beyond its timeout.
-        let page = retry(async || deployment.metrics(site).await.ok_or_else(silent)).await?;
+        let page = deployment
+            .retry("metrics", async || deployment.metrics(site).await.ok_or_else(silent))
+            .await?;
         let mut won = admin::values::<u64>(&page, "payswitch_shard_elections");
         for sum in &mut sums {
             *sum += won.next().ok_or_else(silent)?;
