@@ -97,7 +97,7 @@ long_drill() { # NAME
     wechatpay | wechat-global* | alipay | unionpay | wallet-down) "${run[@]}" --rate 5000 ;;
     *-sm2) "${run[@]}" --rate 10000 ;;
     # An election after a stall of the machine would fail these.
-    drain-site | rolling-restart | transfer-storm) "${run[@]}" --quick --round-trip 40 ;;
+    city-switch | drain-site | rolling-restart | transfer-storm) "${run[@]}" --quick --round-trip 40 ;;
     upgrade)
       run+=(--quick --round-trip 40 --from "${PAYSWITCH_TEST_RELEASED:-$programs/payswitch}")
       # Only the last release can begin a log at level 13.
@@ -112,7 +112,7 @@ long_drill() { # NAME
 share_of_drills() { # NUMBER
   local tested names
   tested=$(grep -oP '\["\K[a-z-]+(?=", "--)' tests/it/drill/long.rs)
-  names=$("$programs/loadgen" drill list | sed '1,/^$/d' | grep -o '^[^ ]\+' | grep -vxF -e bad-days -e "$tested" |
+  names=$("$programs/loadgen" drill list --all | sed '1,/^$/d' | grep -o '^[^ ]\+' | grep -vxF -e bad-days -e "$tested" |
     sed -n "$1~${#drill_parts[@]}p")
   # shellcheck disable=SC2086 # Each name is one word.
   run_each long_drill $names

@@ -22,7 +22,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Load, simulated channels, drills and audit for payswitch.
+/// A sandbox, load tests, drills and simulated providers for payswitch.
 ///
 /// Exit codes: 0 fine; 1 a goal was missed or a promise broken; 2 wrong usage or configuration;
 /// 3 environment; 4 the audit found a violation; 5 the run is invalid.
@@ -75,6 +75,7 @@ enum Command {
         window: u32,
     },
     /// Write manual pages and shell completions below DIR/usr/share.
+    #[command(hide = true)]
     Pages {
         /// The directory.
         dir: PathBuf,
@@ -84,18 +85,24 @@ enum Command {
     Under(UnderArgs),
 }
 
+/// The headings of `loadgen --help`, with their commands.
+const GROUPS: &pages::Groups = &[
+    ("Get started", &["sandbox", "demo"]),
+    ("Load tests", &["run", "search", "sustain", "report", "audit"]),
+    ("Faults", &["drill", "live-drill", "soak", "examine"]),
+    ("Simulators", &["channel", "phone", "wan", "null"]),
+];
+
 impl Command {
     /// Whether the command reports rates or latencies.
     fn measures(&self) -> bool {
-        matches!(
-            self,
-            Self::Run(_)
-                | Self::Search(_)
-                | Self::Sustain(_)
-                | Self::Demo(_)
-                | Self::Soak(_)
-                | Self::Drill(_)
-        )
+        match self {
+            Self::Drill(args) => !args.is_list(),
+            Self::Run(_) | Self::Search(_) | Self::Sustain(_) | Self::Demo(_) | Self::Soak(_) => {
+                true
+            }
+            _ => false,
+        }
     }
 }
 
@@ -104,7 +111,11 @@ const DEVELOPMENT_BUILD: &str = "warning: this is a development build, which is 
 
 /// Parses the process's arguments and runs the command.
 pub fn main(version: &'static str) -> ExitCode {
-    let matches = Cli::command().version(version).get_matches();
+    let program = Cli::command();
+    if cfg!(debug_assertions) {
+        pages::assert_all_grouped(&program, GROUPS);
+    }
+    let matches = pages::grouped(program, GROUPS).version(version).get_matches();
     let command = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command;
     let measures = command.measures();
     let result = check_output(dispatch(command));

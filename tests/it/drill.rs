@@ -67,21 +67,21 @@ fn targets<'a>(result: &'a Value, prefix: &'a str) -> Vec<&'a Value> {
 }
 
 #[test]
-#[ignore = "slow: .ci/run tests"]
-fn a_load_too_thin_for_its_targets_proves_nothing() {
-    let (code, printed, result) =
-        run_drill(&["kill-site", "--rate", "100", NATIVE_ONLY, "--duration", "3"]);
-    let [p50, ..] = &targets(&result, "unavailable")[..] else { panic!("{printed}") };
-    let measured = p50["measured"].as_str().unwrap_or_default();
-    assert!(measured.starts_with("no data: only one request every"), "{printed}");
-    assert_eq!(p50["met"], false, "{printed}");
-    assert!(matches!(code, Some(1 | 5)), "{printed}");
-    assert!(
-        printed.contains("ms): raise --rate") && !printed.contains("MISSED unavailable p50"),
-        "{printed}"
-    );
-    let spacing = &result["repetitions"][0]["unavailability_ms"][0]["spacing_ms"];
-    assert!(spacing.as_f64().unwrap() > 50.0, "{printed}");
+fn a_load_too_thin_for_its_targets_is_rejected_before_anything_starts() {
+    let dir = tempfile::tempdir().unwrap();
+    let (plan, kept) = (dir.path().join("plan.toml"), dir.path().join("kept"));
+    let text = "rate = 100\n[[phases]]\nseconds = 7\n[[faults]]\nat = 2\nhold = 2\nwhat = 'kill'\n\
+        [goals]\ncannot_pay_ms = 100\n";
+    std::fs::write(&plan, text).unwrap();
+    for (args, remedy) in [
+        (&["kill-site", "--rate", "100", NATIVE_ONLY][..], "raise --rate to "),
+        (&["all", "--rate", "100"], "raise --rate to "),
+        (&["--plan", plan.to_str().unwrap()], "raise the plan's `rate` to "),
+    ] {
+        let output = without_load(&[args, &["--dir", kept.to_str().unwrap()]].concat());
+        tests::assert_fails(&output, 2, remedy);
+        assert!(!kept.exists());
+    }
 }
 
 #[test]
@@ -129,8 +129,10 @@ fn mistakes_are_reported_before_anything_starts() {
 }
 
 #[test]
-fn the_list_explains_every_drill() {
-    let output = without_load(&["list"]);
+fn the_list_fits_a_screen_and_all_explains_every_drill() {
+    let main = tests::done(&without_load(&["list"]));
+    assert!(main.lines().count() < 24 && main.lines().all(|line| line.len() <= 80), "{main}");
+    let output = without_load(&["list", "--all"]);
     let printed = tests::text(&output);
     assert!(output.status.success(), "{printed}");
     for name in ["kill-site", "fsync-error", "damaged-middle", "channel-outage", "overload"] {

@@ -16,6 +16,7 @@ mod maximum;
 pub(crate) mod operators;
 mod plan;
 mod preparation;
+mod resolution;
 mod sales;
 mod scenarios;
 mod script;
@@ -40,8 +41,8 @@ use losses::Losses;
 use plan::PlanFile;
 use preparation::Preparation;
 use scenarios::{
-    checkout, lifecycle, open_payments, peak_day, qfpay, restore, risk, slow_providers, steady,
-    two_acquirers, wallet_down, wechat_global,
+    checkout, cities, lifecycle, open_payments, peak_day, qfpay, restore, risk, slow_providers,
+    steady, two_acquirers, wallet_down, wechat_global,
 };
 use script::Script;
 use std::cell::Cell;
@@ -54,6 +55,7 @@ use tokio::sync::Notify;
 /// If the load lasts longer than this, the script has hung.
 const LOAD_MAX: Duration = Duration::from_secs(600);
 const QUICK_RATE: f64 = 4_000.0;
+const RATE_MAX: u32 = 400_000;
 /// An audit is due when the number of repetitions has grown by this factor since the last one. All
 /// audits together then read at most 2.5 times as much as the final one.
 const AUDIT_FACTOR: u32 = 3;
@@ -70,9 +72,12 @@ const MINUTES_MAX: f64 = 1_440.0;
 #[derive(Args, Clone, Debug)]
 #[command(group = clap::ArgGroup::new("sweeps").conflicts_with_all(["plan", "mix", "repeat", "duration", "report", "hlog"]))]
 pub struct DrillArgs {
-    /// The drill to run. `list` describes the drills, and `all` runs each in turn.
+    /// The drill to run. `list` shows the main drills, and `all` runs every drill in turn.
     #[arg(required_unless_present = "plan", conflicts_with = "plan")]
     name: Option<String>,
+    /// Describe every drill with its goals (list).
+    #[arg(long = "all", conflicts_with = "plan")]
+    lists_all: bool,
     /// A custom drill: a file with phases, faults and goals.
     #[arg(long)]
     plan: Option<PathBuf>,
@@ -163,6 +168,11 @@ pub struct DrillArgs {
 
 impl DrillArgs {
     fn check(&self) -> Result<(), Failure> {
+        if self.lists_all {
+            return Err(Failure::usage(
+                "--all applies only to `list`; `drill all` runs every drill",
+            ));
+        }
         if self.is_sweep() && self.name.as_deref() != Some("overload") {
             return Err(Failure::usage("--wallets and --sweep apply only to overload"));
         }
@@ -174,13 +184,18 @@ impl DrillArgs {
         if !(3.0..=120.0).contains(&self.duration) {
             return Err(Failure::usage("--duration: expected 3 to 120 seconds"));
         }
-        if !(100.0..=400_000.0).contains(&self.rate) {
-            return Err(Failure::usage("--rate: expected 100 to 400000"));
+        if !(100.0..=RATE_MAX.into()).contains(&self.rate) {
+            return Err(Failure::usage(format_args!("--rate: expected 100 to {RATE_MAX}")));
         }
         if self.minutes.is_some_and(|minutes| !(0.05..=MINUTES_MAX).contains(&minutes)) {
             return Err(Failure::usage(format_args!("--minutes: expected 0.05 to {MINUTES_MAX}")));
         }
         Ok(())
+    }
+
+    /// Whether the command only lists the drills.
+    pub fn is_list(&self) -> bool {
+        self.name.as_deref() == Some("list")
     }
 
     fn is_all(&self) -> bool {
@@ -211,12 +226,17 @@ pub async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
         args.check()?;
         let plan = PlanFile::load(path)?;
         let rate = if args.quick { plan.rate.min(QUICK_RATE / 2.0) } else { plan.rate };
+        resolution::check(args, rate, |_| vec![plan.drill.clone()])?;
         let job = DrillRun { drill: &plan.drill, sites: plan.sites, rate, args };
         return run_single(&job, stop).await;
     }
     match args.name.as_deref().unwrap_or_default() {
         "list" => {
-            catalogue::list();
+            if args.lists_all {
+                catalogue::list_all()
+            } else {
+                catalogue::list_main()
+            }
             Ok(())
         }
         "all" => all::run(args, stop).await,
@@ -239,9 +259,19 @@ pub async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
             if args.from.is_some() && drill.needs.earlier.is_none() {
                 return Err(Failure::usage(format_args!("--from does not apply to {name}")));
             }
+            check_rate(args)?;
             run_single(&DrillRun { drill: &drill, sites: args.sites, rate, args }, stop).await
         }
     }
+}
+
+/// Fails if the load is too light to judge the chosen drills of the catalogue.
+fn check_rate(args: &DrillArgs) -> Result<(), Failure> {
+    resolution::check(args, args.full_rate(), |rate| {
+        let mut drills = catalogue::for_args(&DrillArgs { rate, quick: false, ..args.clone() });
+        drills.retain(|drill| args.is_all() || args.name.as_ref() == Some(&drill.name));
+        drills
+    })
 }
 
 /// Runs one drill and writes the requested result files.
@@ -314,6 +344,9 @@ async fn deploy_and_run(
     if drill.targets.losses.is_some() {
         gear.configure = Some(slow_providers::configure);
         gear.one_account = true;
+    }
+    if drill.sequence == Sequence::One(Action::SwitchCities) {
+        gear.configure = Some(cities::configure);
     }
     if drill.name == loadgen_simulators::wechatpay::KIND.name {
         gear.configure = Some(scenarios::open_payments::add_wechat_v2);

@@ -68,6 +68,8 @@ pub(super) enum Action {
     Reconnect,
     /// Repeated leadership transfers.
     Transfers,
+    /// `admin switch to` the second city, kill -9 of the first, its restart, and `switch back`.
+    SwitchCities,
     /// The load is multiplied by this factor.
     Load(f64),
 }
@@ -131,6 +133,7 @@ impl Action {
                 | Self::WalletDown(_)
                 | Self::Reconnect
                 | Self::Transfers
+                | Self::SwitchCities
                 | Self::Load(_)
         )
     }
@@ -147,7 +150,7 @@ impl Action {
             Self::Channel(_) | Self::WrongAmount(_) | Self::Flap | Self::WalletDown(_) => {
                 Some(Resource::Channel)
             }
-            Self::Rotate => Some(Resource::Sites),
+            Self::Rotate | Self::SwitchCities => Some(Resource::Sites),
             _ => None,
         }
     }

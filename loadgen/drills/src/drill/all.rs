@@ -5,7 +5,7 @@
 
 use super::catalogue::{Drill, for_args};
 use super::figures::{Report, Row};
-use super::{DrillArgs, DrillRun, estimate, run_drill, worst_failure};
+use super::{DrillArgs, DrillRun, check_rate, estimate, run_drill, worst_failure};
 use crate::space;
 use loadgen_common::{Exit, Failure, Stop, Watch};
 use loadgen_load::report;
@@ -38,6 +38,7 @@ pub(super) async fn run(args: &DrillArgs, stop: &Stop) -> Result<(), Failure> {
     if args.hlog.is_some() {
         return Err(Failure::usage("--hlog needs a single drill, not `all`"));
     }
+    check_rate(args)?;
     if args.scenario.dir.is_some() {
         // With `--dir` all files are kept. Otherwise space is checked before each drill.
         space::check(args.scenario.dir.as_deref(), bytes(args)?)?;

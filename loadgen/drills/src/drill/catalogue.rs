@@ -412,10 +412,11 @@ pub(super) fn all(rate: f64, sites: u8) -> Vec<Drill> {
         },
     ]);
     all.extend(super::scenarios::degraded::all());
-all.push(super::scenarios::checkout::drill());
+    all.push(super::scenarios::cities::drill());
+    all.push(super::scenarios::checkout::drill());
     all.push(super::scenarios::lifecycle::drill());
     all.push(super::scenarios::two_acquirers::drill());
-all.push(super::scenarios::restore::drill());
+    all.push(super::scenarios::restore::drill());
     all.push(super::scenarios::peak_day::drill());
     all.push(super::scenarios::bad_days::drill());
     all.extend(super::scenarios::qfpay::drills());
@@ -483,13 +484,40 @@ fn apply_args(mut drill: Drill, args: &DrillArgs) -> Drill {
 
 pub(super) fn named(name: &str, mut drills: Vec<Drill>) -> Result<Drill, Failure> {
     let at = drills.iter().position(|drill| drill.name == name).ok_or_else(|| {
-        Failure::usage(format_args!("unknown drill {name:?}: see `loadgen drill list`"))
+        Failure::usage(format_args!("unknown drill {name:?}: see `loadgen drill list --all`"))
     })?;
     Ok(drills.swap_remove(at))
 }
 
+/// The drills that most users need, each with the question that it settles.
+const MAIN: [(&str, &str); 12] = [
+    ("kill-site", "how long merchants wait when a site dies"),
+    ("partition-site", "the same, when a site is cut off from the others"),
+    ("rolling-restart", "whether restarting every site fails a sale"),
+    ("upgrade", "whether an upgrade from --from, and its rollback, fails a sale"),
+    ("city-switch", "whether a planned switch between two cities fails a sale"),
+    ("restore", "what is lost with all sites, and how soon a backup serves again"),
+    ("wallet-down", "how soon QR orders move from a failed wallet to another"),
+    ("wechatpay", "whether money is right under every fault of WeChat Pay"),
+    ("cards", "the same for a card acquirer"),
+    ("peak-day", "whether one busy merchant harms the others"),
+    ("overload", "whether sites reject the excess, and complete the rest"),
+    ("bad-days", "how many sales complete while a provider is degraded"),
+];
+
+/// Prints the main drills, a line each.
+pub(super) fn list_main() {
+    println!("Each drill starts a cluster on this machine, and shows:\n");
+    for (name, question) in MAIN {
+        println!("{name:<17}{question}");
+    }
+    let count = all(0.0, 3).len();
+    println!("\nRun one:  loadgen drill kill-site --quick");
+    println!("See all {count} drills with their goals:  loadgen drill list --all");
+}
+
 /// Prints a description of every drill.
-pub(super) fn list() {
+pub(super) fn list_all() {
     println!(
         "Every drill measures what clients see: downtime of each affected shard, failed requests \
          by code,\n\
@@ -519,6 +547,7 @@ mod tests {
             assert_eq!(named(&drill.name, drills.clone()).unwrap().about, drill.about);
             assert_ne!(drill.targets, Targets::default(), "{} asks for nothing", drill.name);
         }
+        assert!(MAIN.iter().all(|(name, _)| names.contains(name)));
         let failure = named("kill", drills).err().unwrap();
         assert!(failure.message.contains("drill list"));
     }

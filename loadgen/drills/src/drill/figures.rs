@@ -21,7 +21,7 @@ use loadgen_audit::Audit;
 use loadgen_common::Failure;
 use loadgen_load::measure::{Latency, hlog};
 use loadgen_load::report::{Conclusion, Curve, Origin, Percentiles, curve};
-pub(super) use repetition::Repetition;
+pub(super) use repetition::{Repetition, SAMPLES_MIN};
 pub(super) use row::Row;
 use serde::Serialize;
 use std::collections::BTreeMap;

@@ -71,6 +71,7 @@ impl Script<'_> {
             Action::Reconnect => self.reconnect(hold).await,
             // The shards' leadership moves from site to site.
             Action::Transfers => self.transfers(hold).await,
+            Action::SwitchCities => self.switch_cities(hold).await,
             Action::Load(times) => self.load(*times, hold).await,
         };
         one.map(|fault| vec![fault])

@@ -5,6 +5,7 @@
 pub(super) mod bad_days;
 pub(super) mod cards;
 pub(super) mod checkout;
+pub(super) mod cities;
 pub(super) mod degraded;
 pub(super) mod lifecycle;
 pub(super) mod open_payments;

@@ -156,7 +156,11 @@ impl Timing {
     /// A pure function of the seed and the repetition's number.
     pub(super) fn new(seed: u64, repetition: u64, duration: Duration) -> Self {
         let spread = Stream::new(seed, 300).below(repetition * 64 + 1, LEAD_IN_SPREAD_MS);
-        Self { lead_in: LEAD_IN + Duration::from_millis(spread), hold: duration.mul_f64(0.35) }
+        Self { lead_in: LEAD_IN + Duration::from_millis(spread), hold: Self::hold(duration) }
+    }
+
+    pub(super) fn hold(duration: Duration) -> Duration {
+        duration.mul_f64(0.35)
     }
 
     /// Returns the shape of the load for a sequence of faults.

@@ -35,7 +35,7 @@ const BASELINE_FACTOR: f64 = 1.2;
 const WINDOWS_MAX: usize = 12;
 
 /// To check unavailability against a bound, a shard needs this many requests within the bound.
-pub(super) const SAMPLES_MIN: f64 = 2.0;
+pub(in crate::drill) const SAMPLES_MIN: f64 = 2.0;
 
 /// The start and end of a period, in nanoseconds since the load began.
 pub(super) type Span = (u64, u64);

@@ -18,6 +18,8 @@ use std::time::Duration;
 /// The time lapse shortens the minute that WeChat Pay requires between two refunds of an order.
 const WALLET: [&str; 2] = ["--latency=300ms", "--time-lapse=60"];
 const ACQUIRER: [&str; 1] = ["--latency=1s"];
+/// Both providers respond within this time, with a margin.
+pub(super) const RESPONDED_WITHIN: Duration = Duration::from_secs(2);
 /// Wallet payments per second. Each takes several RSA signatures, so they do not grow with the load.
 const QR_ORDERS: u32 = 30;
 const BARCODES: u32 = 10;
@@ -28,7 +30,7 @@ const CARDS_IN_FLIGHT: u32 = 140;
 const CARD_SHARE: f64 = 0.04;
 const CARDS_MAX: u32 = 400;
 /// The number of shards that `payswitch init` configures.
-pub(super) const SHARDS: u32 = 12;
+pub(crate) const SHARDS: u32 = 12;
 /// The sites' nice value. On a busy machine they would starve the single-threaded simulators.
 pub(super) const SITE_NICE: u8 = 10;
 pub(crate) const BALANCED_MAX: Duration = Duration::from_secs(30);
@@ -45,7 +47,7 @@ pub(crate) fn add(drill: &mut Drill, rate: f64, sites: u8) {
     let per_second = |weight: u32| (load * f64::from(weight) / mix.all()).round() as u32;
     let shards_moved = match drill.sequence {
         Sequence::One(Action::Drain) => 2 * (SHARDS / u32::from(sites)),
-        Sequence::One(Action::Transfers) => SHARDS,
+        Sequence::One(Action::Transfers | Action::SwitchCities) => SHARDS,
         // A rolling restart moves each shard twice. Crashes need no more cards than that.
         _ => 2 * SHARDS,
     };
