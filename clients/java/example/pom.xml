@@ -15,13 +15,13 @@
     <dependency>
       <groupId>io.payswitch</groupId>
       <artifactId>payswitch-client</artifactId>
-      <version>0.9.0</version>
+      <version>0.10.0</version>
     </dependency>
     <!-- Only Gateway needs this one. -->
     <dependency>
       <groupId>io.payswitch</groupId>
       <artifactId>payswitch-client-quic</artifactId>
-      <version>0.9.0</version>
+      <version>0.10.0</version>
     </dependency>
   </dependencies>
 

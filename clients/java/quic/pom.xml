@@ -4,7 +4,7 @@
   <parent>
     <groupId>io.payswitch</groupId>
     <artifactId>payswitch-parent</artifactId>
-    <version>0.9.0</version>
+    <version>0.10.0</version>
   </parent>
   <artifactId>payswitch-client-quic</artifactId>
   <description>The QUIC transport of the payswitch client</description>

@@ -12,4 +12,4 @@ resources:
 images:
   - name: payswitch
     newName: registry.example/payswitch
-    newTag: 0.9.0
+    newTag: 0.10.0
