@@ -126,7 +126,7 @@ impl Deployment {
         let folder = Folder::new(setup.dir)?;
         let base = setup.port_base.map_or_else(|| free_ports(sites), Ok)?;
         let binary = earlier.as_ref().unwrap_or(&payswitch);
-        let output = Command::new(binary)
+        let output = in_own_group(&mut Command::new(binary))
             .args(["init", "--merchants", &setup.merchants.to_string()])
             .args(["--sites", &sites.to_string()])
             .args(setup.witness.then_some("--witness"))
@@ -409,8 +409,8 @@ impl Deployment {
     ) -> Result<Process, Failure> {
         let process = self.start_helper(name, command, output)?;
         self.patience.expect_running(&process);
-        self.wait_until(&process, "get ready", async || process.printed().contains("ready"))
-            .await?;
+        let ready = async || process.printed().lines().any(|line| line.starts_with("ready"));
+        self.wait_until(&process, "get ready", ready).await?;
         Ok(process)
     }
 

@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 /// How long an impatient deployment retries a step.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// A step that fails this often in a row with the same error never succeeds. Unlike a time, a count
+/// allows for a slow machine.
+const SAME_ERRORS_MAX: u32 = 500;
 /// How often a patient wait checks that the servers live.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// The time until a patient wait is first reported. Later reports come at twice the distance.
@@ -78,19 +81,23 @@ impl Patience {
     async fn retry<T>(
         &self,
         what: impl Display,
-        timeout: Duration,
+        [pause, timeout]: [Duration; 2],
         step: impl AsyncFn() -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let (started, last_error) = (Instant::now(), std::cell::RefCell::new(String::new()));
         let attempts = async {
+            let mut repeats = 0;
             loop {
-                match step().await {
-                    Err(failure) if !self.is_overdue(started, timeout) => {
-                        last_error.replace(format!(" ({})", failure.message.replace('\n', " ")));
-                    }
+                let failure = match step().await {
+                    Err(failure) if !self.is_overdue(started, timeout) => failure,
                     result => return result,
+                };
+                let error = format!(" ({})", failure.message.replace('\n', " "));
+                repeats = if last_error.replace(error.clone()) == error { repeats + 1 } else { 1 };
+                if repeats == SAME_ERRORS_MAX {
+                    return Err(failure);
                 }
-                tokio::time::sleep(RETRY_PAUSE).await;
+                tokio::time::sleep(pause).await;
             }
         };
         self.wait_for(fmt::from_fn(|f| write!(f, "{what}{}", last_error.borrow())), attempts).await
@@ -123,7 +130,7 @@ impl Deployment {
         what: impl Display,
         step: impl AsyncFn() -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        self.patience.retry(what, RETRY_TIMEOUT, step).await
+        self.patience.retry(what, [RETRY_PAUSE, RETRY_TIMEOUT], step).await
     }
 
     /// Waits until `holds` is true, which `goal` describes. Fails if the process exits first.
@@ -145,7 +152,14 @@ impl Deployment {
             }
             Ok(())
         };
-        self.wait_for(format_args!("{} to {goal}", process.name()), polls).await
+        let what = fmt::from_fn(|f| {
+            write!(f, "{} to {goal}", process.name())?;
+            match started.elapsed() > READY_TIMEOUT {
+                true => write!(f, "; its output is in {}", process.output().display()),
+                false => Ok(()),
+            }
+        });
+        self.wait_for(what, polls).await
     }
 
     /// Sends SIGTERM, and waits for a successful exit.
@@ -171,13 +185,19 @@ mod tests {
             attempt @ 2 => Ok(attempt),
             _ => Err(Failure::environment("not yet")),
         };
-        patience.retry("a step", Duration::ZERO, step).await
+        patience.retry("a step", [CHECK_EVERY, Duration::ZERO], step).await
     }
 
     #[tokio::test]
     async fn only_a_patient_deployment_outwaits_its_timeout() {
         assert_eq!(fails_twice(&patience(true)).await, Ok(2));
         assert_eq!(fails_twice(&patience(false)).await, Err(Failure::environment("not yet")));
+    }
+
+    #[tokio::test]
+    async fn a_step_that_always_fails_alike_is_given_up() {
+        let rejected = async || Err::<(), _>(Failure::environment("rejected"));
+        assert!(patience(true).retry("a step", [Duration::ZERO; 2], rejected).await.is_err());
     }
 
     #[tokio::test]

@@ -97,6 +97,10 @@ impl Process {
         &self.handle.name
     }
 
+    pub(super) fn output(&self) -> &Path {
+        &self.handle.output
+    }
+
     pub(super) fn check_running(&self) -> Result<(), Failure> {
         self.handle.check_running()
     }

@@ -1,6 +1,7 @@
 //! Parts of a deployment, without a switch.
 
 use super::*;
+use crate::process::POLL;
 use std::io::{Read, Write};
 use std::path::Path;
 
@@ -94,7 +95,7 @@ fn waiting_for_channels_ends_when_all_are_up() {
     run(async || {
         let mut sleeps = std::process::Command::new("sleep");
         let output = dir.path().join("out");
-        let mut process = Process::start("sleep", sleeps.arg("60"), &output).ok().unwrap();
+        let process = Process::start("sleep", sleeps.arg("60"), &output).ok().unwrap();
         assert!(deployment.wait_channels_up(1, &process).await.is_ok());
     });
     server.join().unwrap();

@@ -75,6 +75,9 @@ pub struct ShardStatus {
     pub applied: u64,
     /// Payments without a final state.
     pub open: u64,
+    /// The IDs of the sites that vote.
+    #[serde(default)]
+    pub voters: Vec<u8>,
 }
 
 impl ShardStatus {

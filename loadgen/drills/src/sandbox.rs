@@ -119,7 +119,7 @@ impl Sandbox {
         let saved = SavedState::next(args.scenario.dir.as_deref(), args.port_base).await?;
         let resumes = saved.run > 0;
         let new_dir = args.scenario.dir.as_deref().filter(|_| !resumes);
-        let first_start = new_dir.map(FirstStart::claim).transpose()?;
+        let _first_start = new_dir.map(FirstStart::claim).transpose()?;
         if resumes {
             println!("Resuming with the same ports, credentials and payments. {RESUME_NOTE}");
         }
@@ -161,7 +161,6 @@ impl Sandbox {
         let stage = Stage::build(&ScenarioArgs { seed, ..args.scenario.clone() }, &cast).await?;
         let opened = Self::open(stage, saved, has_yesterday, args);
         let sandbox = Watch::new().unless_interrupted("start-up", opened).await?;
-        first_start.into_iter().for_each(FirstStart::finish);
         // Commands cannot be interrupted, and `start` would wait for ever without a majority.
         sandbox.stage.deployment.set_patient(false);
         Ok(sandbox)
@@ -211,6 +210,7 @@ impl Sandbox {
             saved.port_base = deployment.port_base();
         }
         saved.write(deployment)?;
+        FirstStart::finish(&deployment.file(""));
         let checkout = Checkout::open(deployment, &saved).await?;
         let portal = Portal::listen(saved.port_base, Rc::clone(&shops)).await?;
         println!("Checking that every provider takes a payment ...");

@@ -44,10 +44,17 @@ pub(super) fn check(
 fn lack(drill: &Drill, rate: f64, args: &DrillArgs) -> Option<String> {
     let (load, targets) = (load_during_faults(drill, rate * drill.share), &drill.targets);
     let payments = load * drill.mix.payments() as f64 / drill.mix.all();
-    if let Sequence::One(Action::WrongAmount(share)) = &drill.sequence {
-        let percent: f64 = share.trim_end_matches('%').parse().ok()?;
-        let hold = Timing::hold(Duration::from_secs_f64(args.duration)).as_secs_f64();
-        if payments * hold * percent / 100.0 < HITS_MIN {
+    let hold = Timing::hold(Duration::from_secs_f64(args.duration));
+    let faults = match &drill.sequence {
+        Sequence::One(action) => vec![(action, hold)],
+        Sequence::Planned { faults, .. } => faults.iter().map(|it| (&it.action, it.hold)).collect(),
+        _ => Vec::new(),
+    };
+    for (action, hold) in faults {
+        if let Action::WrongAmount(share) = action
+            && let Ok(percent) = share.trim_end_matches('%').parse::<f64>()
+            && payments * hold.as_secs_f64() * percent / 100.0 < HITS_MIN
+        {
             return Some(format!("a fault that hits {share} of the payments in {}", drill.name));
         }
     }
@@ -60,16 +67,16 @@ fn lack(drill: &Drill, rate: f64, args: &DrillArgs) -> Option<String> {
     })
 }
 
-/// The highest mean rate during a planned fault. A plan's phases multiply its load.
+/// The lowest mean rate during a planned fault of a site. A plan's phases multiply its load.
 fn load_during_faults(drill: &Drill, load: f64) -> f64 {
     let Sequence::Planned { faults, shape, .. } = &drill.sequence else { return load };
     let Ok(arrival) = Arrival::parse(shape) else { return load };
-    let rates = faults.iter().map(|fault| {
+    let rates = faults.iter().filter(|fault| fault.action.hits_a_site()).map(|fault| {
         let span = fault.hold.max(Duration::from_secs(1));
         let requests = arrival.expected(load, fault.at + span) - arrival.expected(load, fault.at);
         requests / span.as_secs_f64()
     });
-    rates.reduce(f64::max).unwrap_or(load)
+    rates.reduce(f64::min).unwrap_or(load)
 }
 
 /// The fraction of the load that the quietest shard gets.

@@ -1,21 +1,22 @@
 //! Lets a sandbox begin again in a `--dir` whose first start was interrupted.
 //!
 //! During the first start, a locked marker file lists what the folder held before. If a later start
-//! finds the marker unlocked, it moves everything else aside. It deletes only the sites' data, which
-//! is large: any other file may have been put there by the user since.
+//! finds the marker unlocked, it moves everything else aside. It deletes nothing, because the user
+//! may have added files since.
 
-use super::SITES;
 use loadgen_common::Failure;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
 
 const MARKER: &str = "first-start.json";
+/// What a deployment creates first, and the folders that it fills.
+const OWN_NAMES: [&str; 4] = ["site-1.toml", "certs", "channels", "data"];
 const SET_ASIDE: &str = "interrupted-";
 
 /// A first start that is under way.
 pub(super) struct FirstStart {
-    marker: PathBuf,
+    dir: PathBuf,
     _lock: File,
 }
 
@@ -23,9 +24,9 @@ impl FirstStart {
     /// Prepares a folder in which no sandbox has ever been ready.
     pub(super) fn claim(dir: &Path) -> Result<Self, Failure> {
         let (marker, shown) = (dir.join(MARKER), dir.display());
-        if dir.join("site-1.toml").exists() && !marker.exists() {
+        if let Some(name) = own_name(dir).filter(|_| !marker.exists()) {
             let text =
-                format_args!("{shown} has a deployment that is no sandbox: use an empty --dir");
+                format_args!("{shown} has {name}, but no sandbox to resume: use an empty --dir");
             return Err(Failure::usage(text));
         }
         let failed = |error| Failure::environment(format_args!("cannot use {shown}: {error}"));
@@ -40,14 +41,27 @@ impl FirstStart {
             TryLockError::Error(error) => failed(error),
         })?;
         prepare(dir, &mut lock).map_err(failed)?;
-        Ok(Self { marker, _lock: lock })
+        Ok(Self { dir: dir.to_owned(), _lock: lock })
     }
 
-    /// Ends the first start. The sandbox must be able to resume by now.
-    pub(super) fn finish(self) {
-        // A marker that stays does no harm: the state for resuming takes precedence.
-        drop(fs::remove_file(&self.marker));
+    /// Ends the first start, once the sandbox can resume. Its files are never moved from then on.
+    pub(super) fn finish(dir: &Path) {
+        // Later starts find no marker.
+        drop(fs::remove_file(dir.join(MARKER)));
     }
+}
+
+impl Drop for FirstStart {
+    /// A start that has created nothing leaves no marker, which would claim a later deployment.
+    fn drop(&mut self) {
+        if own_name(&self.dir).is_none() {
+            Self::finish(&self.dir);
+        }
+    }
+}
+
+fn own_name(dir: &Path) -> Option<&'static str> {
+    OWN_NAMES.into_iter().find(|name| dir.join(name).exists())
 }
 
 fn prepare(dir: &Path, marker: &mut File) -> io::Result<()> {
@@ -71,14 +85,8 @@ fn prepare(dir: &Path, marker: &mut File) -> io::Result<()> {
     let aside = aside.expect("a folder has few entries");
     fs::create_dir(&aside)?;
     names.iter().try_for_each(|name| fs::rename(dir.join(name), aside.join(name)))?;
-    for site in 1..=SITES {
-        // The start may not have come so far.
-        drop(fs::remove_dir_all(aside.join(format!("data/site-{site}"))));
-    }
-    println!(
-        "The first start was interrupted. Beginning again; its files are in {}.",
-        aside.display()
-    );
+    let shown = aside.display();
+    println!("The first start was interrupted. Beginning again; you can delete {shown}.");
     Ok(())
 }
 
@@ -100,23 +108,25 @@ mod tests {
         write("notes");
         for _ in 0..2 {
             let interrupted = FirstStart::claim(dir).unwrap();
-            fs::create_dir_all(dir.join("data/site-2")).unwrap();
-            ["site-1.toml", "data/site-2/log", "data/mine"].map(write).into_iter().for_each(drop);
+            ["site-1.toml", "added-later"].into_iter().for_each(write);
             let second = FirstStart::claim(dir).err().unwrap();
             assert!(second.message.contains("another sandbox"), "{}", second.message);
             drop(interrupted);
         }
-        FirstStart::claim(dir).unwrap().finish();
+        drop(FirstStart::claim(dir).unwrap());
         assert_eq!(names(dir), "interrupted-1 interrupted-2 notes");
-        assert_eq!(names(&dir.join("interrupted-2")), "data site-1.toml");
-        assert_eq!(names(&dir.join("interrupted-2/data")), "mine");
+        assert_eq!(names(&dir.join("interrupted-2")), "added-later site-1.toml");
     }
 
     #[test]
     fn another_deployment_is_left_alone() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::write(dir.path().join("site-1.toml"), "").unwrap();
-        assert!(FirstStart::claim(dir.path()).is_err());
-        assert_eq!(names(dir.path()), "site-1.toml");
+        for name in ["site-1.toml", "data"] {
+            let dir = tempfile::tempdir().unwrap();
+            // This start fails before it has created anything.
+            drop(FirstStart::claim(dir.path()).unwrap());
+            fs::write(dir.path().join(name), "").unwrap();
+            assert!(FirstStart::claim(dir.path()).is_err());
+            assert_eq!(names(dir.path()), name);
+        }
     }
 }

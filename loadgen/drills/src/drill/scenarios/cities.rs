@@ -62,11 +62,23 @@ impl Script<'_> {
 
         stage.session.note("the first city returns".to_owned());
         try_join_all(first.iter().map(|site| stage.start_serving(*site))).await?;
+        self.check_voters(second[0], second.len()).await?;
         stage.deployment.run_admin(second[0], &["switch", "back"]).await?;
         stage.deployment.wait_balanced(slow_providers::BALANCED_MAX).await?;
         self.check_led_by(&first).await?;
+        self.check_voters(second[0], first.len() + second.len()).await?;
         self.end(&mut fault, "switched back");
         Ok(fault)
+    }
+
+    /// Fails unless a site sees `count` voters in every shard.
+    async fn check_voters(&self, site: u8, count: usize) -> Result<(), Failure> {
+        let status = self.stage.deployment.status(site).await;
+        if status.is_some_and(|it| it.shards.iter().all(|shard| shard.voters.len() == count)) {
+            return Ok(());
+        }
+        let text = format_args!("site {site} does not report {count} voters for every shard");
+        Err(Failure::new(Exit::Missed, text))
     }
 
     async fn check_led_by(&self, city: &[u8]) -> Result<(), Failure> {
