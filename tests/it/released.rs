@@ -5,6 +5,7 @@ mod agreements;
 mod cards;
 mod forced;
 mod keys;
+mod qfpay;
 mod restore;
 mod sets;
 mod shares;
