@@ -215,6 +215,6 @@ mod tests {
         let _crashed = server("crashed", "echo no disk; exit 3");
         let never = std::future::pending::<Result<(), Failure>>();
         let failure = patience.wait_for("nothing", never).await.unwrap_err();
-        assert_eq!(failure.message, "crashed has exited:\nno disk");
+        assert_eq!(failure.message, "crashed has exited with code 3:\nno disk");
     }
 }

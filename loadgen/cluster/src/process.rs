@@ -36,10 +36,16 @@ impl Handle {
     /// Fails if the process has exited. It is not reaped, so its owner still gets the status.
     pub(super) fn check_running(&self) -> Result<(), Failure> {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        match waitid(WaitId::Pid(self.pid), options) {
-            Ok(None) => Ok(()),
-            _ => Err(self.failure("has exited")),
-        }
+        let how = match waitid(WaitId::Pid(self.pid), options) {
+            Ok(None) => return Ok(()),
+            Ok(Some(status)) => match status.terminating_signal() {
+                Some(signal) => format!(" on signal {signal}"),
+                None => format!(" with code {}", status.exit_status().unwrap_or_default()),
+            },
+            // Its owner has reaped it.
+            Err(_) => String::new(),
+        };
+        Err(self.failure(format_args!("has exited{how}")))
     }
 
     fn printed(&self) -> String {

@@ -10,8 +10,8 @@ use serde_json::Value;
 
 /// Text replacements in the sites' configuration files, whose defaults suit drills.
 const SETTINGS: [(&str, &str); 15] = [
-    // Small segments save a gigabyte of disk.
-    ("[log]", "[log]\nsegment_mib = 8\nexpect_backups = false"),
+    // Small segments and a small reserve save two gigabytes of disk.
+    ("[log]", "[log]\nsegment_mib = 8\nreserve_mib = 16\nexpect_backups = false"),
     // A site that waits for a core is neither dead nor overloaded.
     ("[replication]", "[replication]\nelection_ms = 500"),
     ("[worker]", "[worker]\nqueue_delay_max_ms = 10000"),
