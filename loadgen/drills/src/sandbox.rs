@@ -178,9 +178,12 @@ impl Sandbox {
         let is_new = saved.run == 0;
         if is_new {
             println!("Onboarding the merchants ...");
-            setup::assign_accounts(&stage).await?;
-            setup::open_hong_kong_shop(deployment).await?;
-            shops::set_limits(deployment).await?;
+            let onboarded = async {
+                setup::assign_accounts(&stage).await?;
+                setup::open_hong_kong_shop(deployment).await?;
+                shops::set_limits(deployment).await
+            };
+            deployment.wait_for("their accounts and limits", onboarded).await?;
         }
         shops::subscribe(deployment, &webhook, &mut saved).await?;
         if let Some(url) = &args.webhook {
