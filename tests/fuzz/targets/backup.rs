@@ -11,6 +11,8 @@ mod index;
 mod manifest;
 #[path = "backup/parent.rs"]
 mod parent;
+#[path = "../../../switch/base/src/progress.rs"]
+mod progress;
 #[path = "../../../switch/worker/src/backup/repository.rs"]
 mod repository;
 #[path = "../../../switch/worker/src/backup/tail.rs"]

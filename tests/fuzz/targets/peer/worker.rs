@@ -59,7 +59,7 @@ pub fn check(data: &[u8]) -> bool {
             reach::encode_demand(*shard, demand.iter().copied())
         })
     } else if reach::is_reach(&packet) {
-        round_trip(&packet, reach::decode, |(row, progress)| reach::encode(row, progress.as_ref()))
+        round_trip(&packet, reach::decode, |(row, progress)| reach::encode(row, progress))
     } else {
         round_trip(&packet, Probe::decode, Probe::encode) || check_snapshot(packet)
     }
@@ -82,7 +82,7 @@ fn check_snapshot(mut packet: Vec<u8>) -> bool {
 
 pub fn seeds() -> Vec<Vec<u8>> {
     let target = (1, ShortText::new(b"signer").unwrap());
-    let health = Some(Health { failing: [(target, 50)].into(), ..Health::default() });
+    let health = Health { failing: [(target, 50)].into(), ..Health::default() };
     let row =
         Row { links: vec![PeerReach::default()], unreachable: vec![2], health, ..Row::default() };
     let ends = vec![LogEnd { term: 1, index: Some(2) }];
@@ -90,8 +90,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let progress = lag::Progress { disk_hung: true, positions, lags_s: vec![Some(3), None] };
     let clocks = Some(ClockReading { seniority_us: 1, wall_us: 2, host_us: 3 });
     let mut seeds = vec![
-        reach::encode(&row, None),
-        reach::encode(&row, Some(&progress)),
+        reach::encode(&row, &progress),
         reach::encode_demand(1, [(target, 0.5)].into_iter()),
         Probe { is_response: true, sent_us: 1, sender: Default::default(), clocks }.encode(),
         Promise { time_ms: 2, watermark_ms: 1, ends }.encode(),
