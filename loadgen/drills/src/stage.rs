@@ -276,7 +276,11 @@ impl Stage {
         };
         let encoder = Encoder::new(merchants);
         let session = Session::open(&gateway, Rc::clone(&plan), encoder, Some(writer), options)?;
-        deployment.retry("the gateway to connect", async || session.wait_connected().await).await?;
+        let connect = async || session.wait_connected().await;
+        match config.extras.patient {
+            true => deployment.retry("the gateway to connect", connect).await?,
+            false => connect().await?,
+        }
         let dump = |site| Source::Dump {
             payswitch: deployment.payswitch.clone(),
             data: deployment.data(site),
