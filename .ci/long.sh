@@ -154,7 +154,7 @@ cargo_mutants() {
 # cargo-mutants cannot draw a sample, but a shard can be as small as one mutant. In place, it reuses
 # the tests' build. Its exit codes 2 and 3 mean that the mutant has survived, or that a test hung.
 try_mutant() { # INDEX TOTAL [OPTIONS]
-  PROPTEST_MAX_SHRINK_ITERS=0 PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 \
+  PAYSWITCH_TEST_FAIL_FAST=1 PROPTEST_MAX_SHRINK_ITERS=0 PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 \
     cargo_mutants --shard "$1/$2" --output "target/mutants/$1" --in-place --baseline skip --caught --unviable "${@:3}" ||
     [[ $? = [23] ]]
 }
@@ -164,13 +164,24 @@ mutants_with() { # OUTCOME...
   for outcome; do find target/mutants -path "*/mutants.out/$outcome.txt" -exec cat {} +; done
 }
 
+# The crates that depend on a mutant take much longer to build, so only a survivor meets their tests.
+retry_survivors() { # TOTAL TIMEOUT CRATE...
+  local index crate users
+  for index in $(find target/mutants -path '*/mutants.out/missed.txt' ! -empty | cut -d/ -f3 | sort -n); do
+    crate=$(grep -om1 '"package": "[^"]*' "target/mutants/$index/mutants.out/mutants.json" | cut -d'"' -f4)
+    mapfile -t users < <(cargo tree --locked --workspace --invert "$crate" --prefix none |
+      cut -d' ' -f1 | grep -vx "$crate" | grep -xFf <(printf '%s\n' "${@:3}") | sort -u)
+    [ ${#users[@]} = 0 ] || try_mutant "$index" "$1" --timeout "$2" "${users[@]/#/--test-package=}"
+  done
+}
+
 sample_mutants() {
   local crates=(switch switch-{admin,base,channel,engine,http,replica,worker}) size=${MUTANTS:-60}
-  local unit_tests=(cargo test --locked --lib --quiet "${crates[@]/#/--package=}") total index limit tried=0 caught
+  local unit_tests=(cargo test --locked --lib --quiet "${crates[@]/#/--package=}") total order index limit drawn=0 tried=0 caught
   step "installation of cargo-mutants"
   cargo install --quiet --locked --root target/cargo-mutants --version 27.1.0 cargo-mutants
   rm -rf target/mutants && mkdir target/mutants
-  git diff --no-ext-diff --no-color --src-prefix=a/ --dst-prefix=b/ "${MUTANTS_SINCE:-$(<.ci/last-release)}" -- '*.rs' >target/mutants/changes.diff
+  git diff --no-ext-diff --no-color --find-renames -l0 --src-prefix=a/ --dst-prefix=b/ "${MUTANTS_SINCE:-$(<.ci/last-release)}" -- '*.rs' >target/mutants/changes.diff
   total=$(cargo_mutants --list | wc -l)
   [ "$total" != 0 ] || { echo "The changes have no mutants." >&2; return 1; }
   step "build of the unit tests"
@@ -180,14 +191,16 @@ sample_mutants() {
   "${unit_tests[@]}"
   limit=$((2 * (SECONDS - limit) + 20))
   step "$size of $total mutants"
-  for index in $(shuf -i "0-$((total - 1))"); do
-    try_mutant "$index" "$total" --timeout "$limit"
-    # The other crates take much longer to build, so only a survivor meets their tests.
-    [ ! -s "target/mutants/$index/mutants.out/missed.txt" ] ||
-      try_mutant "$index" "$total" --timeout "$limit" "${crates[@]/#/--test-package=}"
-    tried=$(mutants_with caught timeout missed | wc -l)
-    [ "$tried" -lt "$size" ] || break
+  mapfile -t order < <(shuf -i "0-$((total - 1))")
+  # Each round replaces those that did not compile. In the order of their files, they share builds.
+  while ((tried < size && drawn < total)); do
+    for index in $(printf '%s\n' "${order[@]:drawn:size-tried}" | sort -n); do
+      try_mutant "$index" "$total" --timeout "$limit"
+    done
+    drawn=$((drawn + size - tried)) tried=$(mutants_with caught timeout missed | wc -l)
   done
+  step "survivors, with the tests of other crates"
+  retry_survivors "$total" "$limit" "${crates[@]}"
   [ "$tried" != 0 ] || { echo "No mutant compiles." >&2; return 1; }
   caught=$(mutants_with caught timeout | wc -l)
   mutants_with missed | sed 's/^/Survived: /'
