@@ -218,7 +218,8 @@ async fn a_purchase_that_waits_for_the_vault_during_a_suspend_is_not_sent() {
     }
     machine.suspend_for_an_hour();
     let head = format!("HTTP/1.1 200 -\r\nconnection: close\r\ncontent-length: {}", CARD.len());
-    vault.write_all(format!("{head}\r\n\r\n{CARD}").as_bytes()).await.unwrap();
+    // The link may have noticed the deadline already, and hung up.
+    let _ = vault.write_all(format!("{head}\r\n\r\n{CARD}").as_bytes()).await;
     rig.expect(&["1 NotSent"]).await;
     rig.purchase(&mut host, 2).await;
 }
