@@ -176,6 +176,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn gzip_is_sent_only_to_a_client_that_accepts_it_without_a_weight() {
+        for (codings, expected) in [("br, gzip", true), ("gzip;q=0", false), ("br", false)] {
+            let request = HeaderMap::from_iter([(ACCEPT_ENCODING, codings.parse().unwrap())]);
+            assert_eq!(accepts_gzip(&request), expected, "{codings}");
+        }
+    }
+
+    #[test]
     fn the_version_follows_the_names_and_contents() {
         let index = |file| Assets::new("/assets", "{assets}/a.js", &[file]).index;
         assert_eq!(index(("a.js", "1")), index(("a.js", "1")));

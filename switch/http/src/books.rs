@@ -516,6 +516,11 @@ impl IntoResponse for Buffered {
 mod tests {
     use super::*;
 
+    #[test]
+    fn an_id_cannot_add_parameters_to_a_query() {
+        assert_eq!(parameter("out_trade_no", "a|b&store=c"), "out_trade_no=a%7Cb%26store%3Dc");
+    }
+
     #[tokio::test]
     async fn an_export_that_takes_too_long_fails_and_frees_its_slots() {
         let ((site, file), permit) = (stream::open(), Arc::new(()));

@@ -1,5 +1,6 @@
 //! Tests of the gateway server on loopback. No worker runs; they inspect the batches for it.
 
+mod file_webhooks;
 mod prehash;
 mod service_accounts;
 mod unknown_key;
@@ -68,6 +69,8 @@ impl Site {
     fn new(cluster: &Cluster, outstanding_max: usize, gateways: u16) -> Self {
         let mut config = cluster.config(1).clone();
         config.gateways[0].trust_certificate = true;
+        // A busy machine can stall a test for longer than the default.
+        config.gateway.idle_timeout_ms = 60_000;
         config.gateways.extend((2..=gateways).map(|number| GatewayEntry {
             id: number,
             name: format!("gw-{number}"),
@@ -240,10 +243,18 @@ fn with_gateways(gateways: u16, test: impl AsyncFnOnce(Site)) {
 }
 
 fn with_capacity(outstanding_max: usize, gateways: u16, test: impl AsyncFnOnce(Site)) {
-    let cluster = Cluster::new(1);
+    with_cluster(&Cluster::new(1), outstanding_max, gateways, test);
+}
+
+fn with_cluster(
+    cluster: &Cluster,
+    outstanding_max: usize,
+    gateways: u16,
+    test: impl AsyncFnOnce(Site),
+) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let local = tokio::task::LocalSet::new();
-    local.block_on(&runtime, async { test(Site::new(&cluster, outstanding_max, gateways)).await });
+    local.block_on(&runtime, async { test(Site::new(cluster, outstanding_max, gateways)).await });
 }
 
 #[test]

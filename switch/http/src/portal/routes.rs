@@ -140,4 +140,13 @@ mod tests {
         session.refund_limits.clear();
         assert!(Right::Refunds.check(&session).is_err());
     }
+
+    #[test]
+    fn a_route_that_changes_something_needs_a_right_of_its_own() {
+        let changes = Vec::from_iter(table().into_iter().filter(|it| it.method != "GET"));
+        assert!(!changes.is_empty());
+        for Route { path, right, .. } in changes {
+            assert!(matches!(right, Right::Codes | Right::Refunds), "{path}");
+        }
+    }
 }

@@ -91,3 +91,19 @@ impl Backoff {
         !accepts_other_events && !accepts_other_merchants
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_of_several_merchants_count_only_if_they_began_well_after_the_last_success() {
+        let [a, b, c] = [b"A", b"B", b"C"].map(|id| MchId::parse(id).unwrap());
+        let (success, mut backoff) = (Instant::now(), Backoff::default());
+        let (late, now) = (success + MARGIN, success + 5 * MARGIN);
+        backoff.on_delivered(a, success);
+        assert!(!backoff.on_failed(b, late, now));
+        assert!(!backoff.on_failed(c, late - Duration::from_millis(1), now));
+        assert!(backoff.on_failed(c, late, now));
+    }
+}

@@ -215,6 +215,14 @@ struct MockProvider {
     overdue: Duration,
 }
 
+impl MockProvider {
+    fn client_tls(&self) -> Arc<rustls::ClientConfig> {
+        let tls = rustls::ClientConfig::builder_with_provider(crypto_provider());
+        let tls = tls.with_safe_default_protocol_versions().unwrap();
+        Arc::new(tls.with_root_certificates(self.ca.clone()).with_no_client_auth())
+    }
+}
+
 /// Starts a mock provider on a port that the system chooses.
 async fn start_mock() -> MockProvider {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
@@ -382,11 +390,6 @@ impl World {
         access: Vec<AccessUrl>,
         connections: u16,
     ) -> Self {
-        let tls = rustls::ClientConfig::builder_with_provider(crypto_provider())
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_root_certificates(mock.ca.clone())
-            .with_no_client_auth();
         let state = Arc::<ProviderState>::default();
         let settings = Settings {
             kek: crate::secret::Kek::new(&[1; 32]).into(),
@@ -399,7 +402,7 @@ impl World {
             queue_budget: None,
             overdue: mock.overdue,
             write_timeout: Duration::from_secs(3),
-            tls: Arc::new(tls),
+            tls: mock.client_tls(),
         };
         let (sender, events) = mpsc::unbounded_channel();
         Self {
@@ -436,6 +439,14 @@ impl World {
 
 fn run(test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
+}
+
+#[tokio::test]
+async fn a_commands_get_returns_the_body() {
+    let mock = start_mock().await;
+    let (client, port) = (Client::new(mock.client_tls(), mock.reply_timeout), mock.access.port);
+    let get = move || client.get(("localhost", port), format!("/{RESPONDS}"));
+    assert_eq!(tokio::task::spawn_blocking(get).await.unwrap().unwrap(), b"ok");
 }
 
 #[test]

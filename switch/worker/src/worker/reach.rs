@@ -404,6 +404,7 @@ fn send(row: &Row, progress: &Progress, shared: &Shared) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::init::testing::Cluster;
 
     fn failing(channel: u16, rate: u8) -> Row {
         let failing = [((channel, ShortText::EMPTY), rate)].into();
@@ -422,6 +423,17 @@ mod tests {
             let table = Table(vec![Some(failing(1, own)), None, Some(theirs)]);
             assert_eq!(ranking::shares_a_fault(&table, 1), expected);
         }
+    }
+
+    #[test]
+    fn only_a_site_that_may_lead_shows_that_a_fault_is_local() {
+        let mut engine = Engine::new(Cluster::new(1).configs[0].engine(0));
+        engine.raise_demand((1, ShortText::EMPTY), 1.0);
+        let (mut reach, own, theirs) =
+            (Reachability::new(3, false), failing(1, 50), failing(1, 30));
+        reach.table = Table(vec![Some(own.clone()), Some(theirs.clone()), Some(Row::default())]);
+        assert_eq!(reach.compare(&engine, &own, &theirs, 0b1110), Ordering::Greater);
+        assert_eq!(reach.compare(&engine, &own, &theirs, 0b0110), Ordering::Equal);
     }
 
     #[test]

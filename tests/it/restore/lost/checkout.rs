@@ -226,3 +226,29 @@ fn a_lost_paid_link_is_not_closed_as_a_payment() {
     assert!(problem["detail"].as_str().unwrap().contains("/v1/links/"), "{problem}");
     assert_eq!(world.outcome("POST", "never/close", ""), "CLOSED");
 }
+
+#[test]
+fn a_link_that_reuses_a_lost_paid_links_id_is_reported_neither_as_paid_nor_as_unpaid() {
+    let mut world = World::with_checkout(&[WECHAT]);
+    done(&world.run("backup backups"));
+    let link = wait_for("a link", || world.put_link("tea")["url"].as_str().map(str::to_owned));
+    world.pay_link(&link, WECHAT);
+    world.restore();
+    world.admin("restore resume");
+    // These lists wrongly state that nothing was lost.
+    crate::restore::finish(&world.deployment, 3, |line| drop(world.admin(line)));
+    let path = format!("/v1/links/{SHOP}/tea");
+    let terms = json!({
+        "amount": 2_000, "currency": "CNY", "subject": "Tea",
+        "time_expire": world.noon_ms + 60 * MINUTE_MS,
+    });
+    let created = world.caller.put(&path, &terms);
+    assert!(created["url"].is_string(), "{created}");
+
+    world.reconcile(WECHAT, "--lost lost.csv");
+    world.admin("restore import 2 lost.csv");
+    let problem = wait_for("the try is adopted", || {
+        Some(world.caller.get(&path)).filter(|it| it["code"] == "IDEMPOTENCY_CONFLICT")
+    });
+    assert!(problem["money"] == "possibly" && problem["payment"]["amount"] == 1_000, "{problem}");
+}

@@ -1,4 +1,4 @@
-//! Which proposals can be approved. `tests/it/proposals.rs` has the rest.
+//! Which changes of accounts are accepted. `tests/it/proposals.rs` has the rest.
 
 use crate::auth::session::now_ms;
 use crate::engine::settings::{Change, Kind};
@@ -36,4 +36,14 @@ fn the_retry_of_an_approval_finds_the_account_in_effect() {
     let retry = json!({ "shard": 0, "service": "wechatpay", "old": "1900000109", "account": "" });
     let response: Value = site.operator().post("/v1/account/propose?approve=true", &retry).unwrap();
     assert_eq!((&response["pending"], site.commands()), (&json!(false), 0));
+}
+
+#[test]
+fn a_store_profile_needs_a_global_account() {
+    let site = site();
+    let body =
+        json!({ "shard": 0, "service": "wechatpay", "account": "1900000109", "mcc": "5812" });
+    let error = site.operator().post::<Value>("/v1/account", &body).unwrap_err();
+    assert!(error.to_string().contains("global = true"), "{error}");
+    assert_eq!(site.commands(), 0);
 }

@@ -2,6 +2,8 @@
 //! limits they may use, and their tags.
 
 use super::*;
+use crate::merchant::MerchantStatus;
+use crate::routing::RouteRule;
 use std::net::Ipv6Addr;
 
 fn capped(daily_cap: i64) -> World {
@@ -286,4 +288,31 @@ fn only_the_address_of_the_last_scan_must_leave_some_of_the_rate() {
     };
     assert!((0..6).all(|index| scan(index, 1).is_none()));
     assert_eq!([scan(6, 1), scan(7, 2), scan(8, 3)], [Some(Code::RateLimited), None, None]);
+}
+
+#[test]
+fn a_new_code_needs_an_amount_that_some_wallet_takes() {
+    for (amount_min, is_created) in [(10, true), (500, true), (501, false)] {
+        let mut world = world_with(vec![channel(1), orders(2)]);
+        world.put_merchant(merchant());
+        let wallet = ChannelFilter { wallet: Some(short("wechatpay")), ..ChannelFilter::default() };
+        let filters = vec![ChannelFilter::default(), wallet];
+        let rule = RouteRule { amount_min, channels: vec![2], ..RouteRule::default() };
+        world.feed(Input::Routes(Arc::new(Routes { filters, ..Routes::new(vec![rule], vec![]) })));
+        set_code(&mut world, "min=10 max=500 created_ms=1 ends_ms=0");
+        let settings = world.engine.settings(Owner::Merchant(mch())).unwrap();
+        let code = settings.get(Kind::Code, &CodeTerms::id(&CODE.code));
+        assert_eq!(code.is_some(), is_created, "{amount_min}");
+    }
+}
+
+#[test]
+fn a_suspended_merchant_can_still_end_its_code() {
+    let mut world = shop();
+    world.put_merchant(Merchant { status: MerchantStatus::Suspended, ..merchant() });
+    world.run_until_idle();
+    set_code(&mut world, "min=10 max=500 created_ms=1 ends_ms=2");
+    let settings = world.engine.settings(Owner::Merchant(mch())).unwrap();
+    let code = settings.get(Kind::Code, &CodeTerms::id(&CODE.code)).unwrap();
+    assert!(code.value.contains("ends_ms=2"));
 }
