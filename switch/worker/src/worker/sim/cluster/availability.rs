@@ -77,14 +77,32 @@ impl Cluster {
         self.start_payment(shard, 100, true)
     }
 
-    pub(super) fn start_payment(&mut self, shard: u16, minor: i64, persistent: bool) -> usize {
-        let (key, expiry_ms) = (self.setup.keys.len(), self.now() / MS + 60_000);
+    /// Adds an unused order ID, whose payment would expire after `life_ms`.
+    fn new_key(&mut self, shard: u16, life_ms: u64) -> usize {
+        let (key, expiry_ms) = (self.setup.keys.len(), self.now() / MS + life_ms);
         let merchant = &self.setup.merchants[usize::from(shard)];
         self.setup.keys.push(self.setup.key(merchant, 1_000 + key as u64, expiry_ms));
         self.clients.add_key();
+        key
+    }
+
+    pub(super) fn start_payment(&mut self, shard: u16, minor: i64, persistent: bool) -> usize {
+        let key = self.new_key(shard, 60_000);
         let call = self.clients.call(key, CallAction::Pay { minor }, persistent);
         self.schedule(0, Event::Call(call, 0));
         key
+    }
+
+    /// Closes an unused order ID, and requests its payment eleven minutes later.
+    #[cfg(debug_assertions)]
+    pub(in crate::worker::sim) fn pay_long_after_a_close(&mut self) {
+        self.run_until(START_US);
+        let key = self.new_key(0, 15 * 60_000);
+        for (action, wait_s) in [(CallAction::Close, 660), (CallAction::Pay { minor: 100 }, 3)] {
+            let call = self.clients.call(key, action, true);
+            self.schedule(0, Event::Call(call, 0));
+            self.run_until(self.now() + wait_s * SECOND);
+        }
     }
 
     /// Refunds payments twice, at growing intervals, so that some second refund arrives while the

@@ -106,10 +106,14 @@ fn proposals_kept_over_a_step_down_are_found() {
     found(Flaw::Rule(Mutation::StepDownKeepsProposals), &by);
 }
 
+/// No random run lasts until that close expires.
 #[test]
 #[ignore = "slow: .ci/run long"]
 fn a_closed_order_id_that_becomes_free_again_is_found() {
-    found(Flaw::Rule(Mutation::CloseExpires), &["3:"]);
+    let (flaw, sound) = (Flaw::Rule(Mutation::CloseExpires), Shape::of(3).steady());
+    let run = |shape| violation(|| Cluster::new(0, shape, false).pay_long_after_a_close());
+    assert_eq!(run(sound), Ok(()));
+    assert!(run(sound.with(flaw)).unwrap_err().ends_with("begins behind its cancel"));
 }
 
 #[test]
